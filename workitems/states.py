@@ -83,6 +83,7 @@ ARROWS: tuple[tuple[State, str, State], ...] = (
     (State.UNKNOWN, "webhook", State.SUCCEEDED),
     (State.UNKNOWN, "webhook", State.FAILED_TERMINAL),
     (State.UNKNOWN, "redrive", State.QUEUED),
+    (State.UNKNOWN, "run_elsewhere", State.UNKNOWN),
     (State.UNKNOWN, "approve", State.QUEUED),
     (State.UNKNOWN, "verdict", State.UNKNOWN),
     (State.UNKNOWN, "verdict", State.SUCCEEDED),

@@ -101,7 +101,7 @@ def _add_request(verb: Verb) -> None:
     send.__annotations__["body"] = body_of(verb, prefix="Request")
     endpoint(
         "POST",
-        f"items/{{digest:digest}}/{verb.code}/request",
+        f"items/{{digest:digest}}/{verb.code.replace('_', '-')}/request",
         name=f"request-{verb.code}",
         response=Sent,
         tag="requests",

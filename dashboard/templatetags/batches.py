@@ -198,9 +198,11 @@ def became(part: Part | Any, batch: Batch) -> str:
     if part.result == "changed":
         now = f"now {state_word(part.because).lower()}" if part.because else "somebody decided about it"
         return f"It had changed: {now}. Nothing was done"
+    verb = batch.given.get("then", batch.verb)
+    if (part.result, part.because, verb) == ("done", "unknown", "run_elsewhere"):
+        return "It is left to your queue’s command, which its page names"
     if (part.result, part.because) == ("done", "unknown") and batch.verb not in ("verdict", "confirm_exit"):
         return "It may have acted, so it is unknown"
-    verb = batch.given.get("then", batch.verb)
     if (part.result, part.because, verb) == ("done", "failed_terminal", "abandon"):
         return "It is cancelled"
     return _SENTENCES.get((part.result, part.because)) or refusal_message(part.because, verb=verb)

@@ -17,6 +17,7 @@ from fencewatch.workitems.queries.common.job_facts import FROZEN
 from fencewatch.workitems.queries.status.mirror import Status
 from fencewatch.workitems.queries.work.history import Event
 from fencewatch.workitems.verbs import VERBS, labels
+from fencewatch.workitems.verbs.on_call import RERUNS
 from fencewatch.workitems.verbs.row import Choice, Option, Verb
 
 register = template.Library()
@@ -31,7 +32,7 @@ VERDICT_DOES = {
 _MIRROR_DOES = {"revoke": "ends the claim in your table"}
 VERDICTS = {"happened": "it happened", "did_not_happen": "it did not happen", "cannot_tell": "not known"}
 
-_AFTER_VERDICT = {"redrive": "run it again", "abandon": "cancel it"}
+_AFTER_VERDICT = {"redrive": "run it again", "run_elsewhere": "I will run it elsewhere", "abandon": "cancel it"}
 
 REQUEST_STATUS = {"overtaken": "outdated", "void": "no longer valid"}
 RUN_STATUS = {"waits": "not asked yet", "asks": "asking now", "expired": "no answer", "overtaken": "answered too late"}
@@ -62,6 +63,12 @@ def value_of(texts: Mapping[str, str], name: str) -> str:
 def verb_name(verb: str) -> str:
     """Return an action's button label."""
     return VERBS[verb].button if verb in VERBS else verb
+
+
+@register.filter
+def is_rerun(verb: str) -> bool:
+    """Return whether an action lets an unknown item run again."""
+    return verb in RERUNS
 
 
 @register.filter

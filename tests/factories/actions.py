@@ -166,7 +166,18 @@ def audit_entries(superuser: Any, verb: str) -> list[tuple[Any, ...]]:
 
 # Written out, so that a right which a verb gets by mistake is noticed.
 RIGHTS = {
-    "operator": {"revoke", "confirm_exit", "reconcile", "redrive", "run_now", "verdict", "abandon", "check", "reveal"},
+    "operator": {
+        "revoke",
+        "confirm_exit",
+        "reconcile",
+        "redrive",
+        "run_elsewhere",
+        "run_now",
+        "verdict",
+        "abandon",
+        "check",
+        "reveal",
+    },
     "approver": {"check", "approve", "replace", "reject", "reveal"},
 }
 CHANGE_NOTHING = {"check", "reveal"}

@@ -10,7 +10,7 @@ from tests.matrix.page_rows import ON_BATCHES, ON_ITEMS, OR_INVALID, OR_NOT_NOW
 from tests.matrix.rows import ANYBODY, AUDITOR, NOBODY, OPERATOR, READ_TOKEN, STAFF, WEBHOOK_TOKEN, Row
 
 READERS = STAFF | READ_TOKEN
-REQUESTED = ("revoke", "reconcile", "redrive", "verdict", "abandon", "approve", "replace", "reject")
+REQUESTED = ("revoke", "reconcile", "redrive", "run_elsewhere", "verdict", "abandon", "approve", "replace", "reject")
 
 
 def on_item(verb, **item):
@@ -62,7 +62,10 @@ _ROWS = {
     "items/<digest>": Row(get=READERS, about=subjects.item),
     **{f"items/<digest>/{verb.replace('_', '-')}": on_item(verb) for verb in ON_ITEMS},
     "items/<digest>/close-double": on_item("close_double"),
-    **{f"items/<digest>/{verb}/request": on_item(verb, job_type=subjects.TWO_PERSON_TYPE) for verb in REQUESTED},
+    **{
+        f"items/<digest>/{verb.replace('_', '-')}/request": on_item(verb, job_type=subjects.TWO_PERSON_TYPE)
+        for verb in REQUESTED
+    },
     "causes/<cause>": Row(get=READERS, about=subjects.cause),
     "audit-entries": Row(get=AUDITOR | READ_TOKEN),
     "audit-entries/<entry>": Row(get=AUDITOR | READ_TOKEN, about=subjects.entry),

@@ -23,6 +23,7 @@ ON_ITEMS = {
     "verdict": (OPERATOR, "unknown"),
     "abandon": (OPERATOR, "unknown"),
     "confirm_exit": (OPERATOR, "unknown"),
+    "run_elsewhere": (OPERATOR, "unknown"),
     "run_now": (OPERATOR, "queued"),
     "check": (OPERATOR | APPROVER, "quarantined"),
     "approve": (APPROVER, "quarantined"),

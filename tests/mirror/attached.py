@@ -29,7 +29,18 @@ from tests.fixtures.attach_folder import WHY, _form, words
 from tests.fixtures.cluster import Database
 from tests.mirror.team import Team
 
-ITEM_VERBS = ("revoke", "confirm_exit", "reconcile", "redrive", "run_now", "verdict", "abandon", "approve", "reject")
+ITEM_VERBS = (
+    "revoke",
+    "confirm_exit",
+    "reconcile",
+    "redrive",
+    "run_elsewhere",
+    "run_now",
+    "verdict",
+    "abandon",
+    "approve",
+    "reject",
+)
 # A job type whose target checks the fence. A repeat is harmless, so a redrive needs no second approver.
 FENCED = '[job_types.payout]\ntarget = "checks the fence"\nsettle_time = "2m"\n'
 

@@ -95,7 +95,10 @@ end:
             never(LOOSER_THAN_RULE, in_force < HARMLESS && !has_verdict || in_force == TWO && !colleague_has_role);
             never(STALE_VERDICT, seen_rule < HARMLESS && has_run_since_verdict);
             never(DOUBLE_AFTER_EXIT, seen_rule < HARMLESS && is_exit_confirmed && (effects > 0 || is_in_flight));
-            state = queued
+            if
+            :: state = queued
+            :: fence < 5 && move(unknown, run_elsewhere, unknown); fence++   /* the team's own rerun follows */
+            fi
         :: else
         fi;
         seen_fence = NONE; seen_rule = 0; is_follow_up = false; has_verdict = false }

@@ -33,6 +33,7 @@ PEOPLE = (
     "replace",
     "run_now",
     "confirm_exit",
+    "run_elsewhere",
 )
 
 BEGUN = "effect_fence = fence, effect_at = now()"
@@ -92,7 +93,9 @@ def test_the_guard_allows_exactly_the_arrows_of_the_table(
             "CREATE POLICY every_tenant ON work_item TO fencewatch_actions USING (true) WITH CHECK (true)"
         )
         allowed = {arrow for item in items for arrow in allowed_arrows(superuser, item)}
-    assert allowed == TABLE - {("unknown", "confirm_exit", "unknown")}  # only an attached table has that one
+    assert allowed == TABLE - {
+        ("unknown", verb, "unknown") for verb in ("confirm_exit", "run_elsewhere")
+    }  # attached only
 
 
 def allowed_arrows(superuser: Any, item: str) -> Iterator[Arrow]:

@@ -33,6 +33,8 @@ def expected(verb: str, state: State, role: str) -> tuple[str, str | None]:
         return "refused", "ended" if state in ENDED else "not_quarantined"
     if verb == "abandon" and state in (State.QUEUED, State.CLAIMED, State.FAILED_TERMINAL):
         return "applied", None
+    if verb == "run_elsewhere":
+        return "refused", "no_rerun_command"
     if verb == "run_now":
         return "refused", "not_retrying"
     if state is not State.UNKNOWN:

@@ -117,7 +117,7 @@ def test_an_attached_table_offers_only_the_actions_that_are_known_to_work_there(
     hidden = {name for (name,) in found}
     assert hidden == set(NOT_ON_MIRROR)
     offered = {"revoke", "reconcile", "redrive", "verdict", "abandon", "check", "approve", "reject", "reveal"}
-    assert set(ITEM_VERBS) - hidden == {*offered, "confirm_exit", "run_now"}
+    assert set(ITEM_VERBS) - hidden == {*offered, "confirm_exit", "run_now", "run_elsewhere"}
     others = {"hold", "release_hold", "confirm", "prove", "cut_over", "switch_back"}
     assert hidden - set(ITEM_VERBS) == others
 

@@ -108,6 +108,7 @@ OVERRIDES_WITH = {
     "cut_over": {"missing"},
     "approve": {"payload", "verdict_stands_in"},
     "redrive": {"verdict_stands_in"},
+    "run_elsewhere": {"verdict_stands_in"},
 }
 KIND_OF_VERB = {verb: kind for kind, verbs in VERBS_OF_KIND.items() for verb in verbs.split()}
 EXCEPTIONS_LISTED = 500

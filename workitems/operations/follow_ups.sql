@@ -17,18 +17,25 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET
          CROSS JOIN LATERAL (SELECT DISTINCT ON (i.job_type, i.tenant_digest) i.job_type, i.tenant_digest, i.op_digest
                                FROM fencewatch.batch_item i
                               WHERE i.batch_id = b.batch_id AND i.forecast IN ('acts', 'asks')) s
-         WHERE b.batch_id = of_batch AND b.made_by = fencewatch.context_user() AND b.verb IN ('verdict', 'revoke'))
+         WHERE b.batch_id = of_batch AND b.made_by = fencewatch.context_user() AND b.verb IN ('verdict', 'revoke')),
+    command AS MATERIALIZED (   -- for which items only the queue's own command can rerun the row
+        SELECT bool_or(m.facts ? 'rerun_command') AS for_some, bool_and(m.facts ? 'rerun_command') AS for_all
+          FROM fencewatch.batch_item i JOIN fencewatch.mirrored_row m USING (item_id)
+         WHERE i.batch_id = of_batch AND (SELECT fencewatch.mirror_names() -> 'columns' ? 'rerun_command'))
     SELECT f.follow_up,
            min(coalesce(fencewatch.not_theirs(f.follow_up, s.tenant_digest, s.job_type),
                         CASE WHEN fencewatch.table_bars(f.follow_up) THEN 'not_in_profile'
+                             WHEN f.follow_up = 'run_elsewhere' AND c.for_some IS NOT TRUE THEN 'no_rerun_command'
+                             WHEN f.follow_up = 'redrive' AND c.for_all THEN 'unsafe_for_row'
                              WHEN f.follow_up = 'confirm_exit' AND NOT fencewatch.is_attached() THEN 'not_attached'
                              WHEN (f.verb, f.follow_up) = ('revoke', 'redrive')
                                   AND NOT fencewatch.is_safe_to_repeat(s.op_digest) THEN 'no_fresh_verdict' END)),
            bool_or((SELECT fencewatch.takes_two(f.follow_up, w) FROM fencewatch.work_item w
                      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(s.op_digest)))) IS TRUE
-      FROM (VALUES ('verdict', 'redrive'), ('verdict', 'abandon'), ('revoke', 'redrive'), ('revoke', 'confirm_exit'))
-           f (verb, follow_up)
+      FROM (VALUES ('verdict', 'redrive'), ('verdict', 'run_elsewhere'), ('verdict', 'abandon'),
+                   ('revoke', 'redrive'), ('revoke', 'confirm_exit')) f (verb, follow_up)
       JOIN sample s USING (verb)
+     CROSS JOIN command c
      GROUP BY f.follow_up
 $$;
 

@@ -23,7 +23,7 @@ $$;
 CREATE OR REPLACE FUNCTION fencewatch.needs_last_lookup(of_verb text, of_item bytea) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN of_verb IN ('redrive', 'approve', 'run_now') AND EXISTS (
+    RETURN of_verb IN ('redrive', 'run_elsewhere', 'approve', 'run_now') AND EXISTS (
         SELECT FROM fencewatch.work_item w
           JOIN fencewatch.job_type t ON t.name = w.job_type
          WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))

@@ -50,12 +50,12 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
       JOIN fencewatch.audit_entry e
         ON e.op_digest = r.op_digest AND e.verb = 'verdict' AND e.outcome = 'applied' AND e.fence_after = r.fence
       JOIN fencewatch.audit_text t ON t.entry_id = e.entry_id
-     WHERE r.verb IN ('redrive', 'approve', 'abandon')
+     WHERE r.verb IN ('redrive', 'run_elsewhere', 'approve', 'abandon')
     UNION ALL   -- audit entries stay behind when a tenant moves
     SELECT a.started_by, a.verdict, a.ended_at, NULL
       FROM asked r
       JOIN fencewatch.reconcile_run a ON a.item_id = r.item_id AND a.by_person AND a.fence = r.fence
-     WHERE r.verb IN ('redrive', 'approve', 'abandon')
+     WHERE r.verb IN ('redrive', 'run_elsewhere', 'approve', 'abandon')
        AND NOT EXISTS (SELECT FROM fencewatch.audit_entry e
                         WHERE e.op_digest = r.op_digest AND e.verb = 'verdict' AND e.outcome = 'applied'
                           AND e.fence_after = r.fence)

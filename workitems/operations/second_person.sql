@@ -46,7 +46,8 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
                                                      fencewatch.timeline()))
         OR of_verb = 'replace'
            AND fencewatch.input_may_have_acted(w, (SELECT t FROM fencewatch.job_type t WHERE t.name = w.job_type))
-      FROM (SELECT of_verb = 'redrive' OR of_verb = 'approve' AND w.state = 'unknown') action (is_redrive)
+      FROM (SELECT of_verb IN ('redrive', 'run_elsewhere') OR of_verb = 'approve' AND w.state = 'unknown')
+           action (is_redrive)
 $$;
 
 -- The refusal code if a second approver is needed and has not agreed in this transaction, otherwise null.
@@ -172,7 +173,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
       FROM fencewatch.reconcile_run a
       JOIN fencewatch.work_item w ON w.tenant_id = a.tenant_id AND w.operation_id = a.operation_id
       LEFT JOIN fencewatch.job_type t ON t.name = w.job_type
-     WHERE of_verb IN ('redrive', 'abandon')
+     WHERE of_verb IN ('redrive', 'run_elsewhere', 'abandon')
        AND a.item_id = of_item
        AND a.fence = of_fence
        AND a.verdict = 'did_not_happen'
@@ -193,7 +194,8 @@ CREATE OR REPLACE FUNCTION fencewatch.waits(r fencewatch.second_person_request) 
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ SELECT r.ended_at IS NULL AND r.expires_at > clock_timestamp() AND fencewatch.still_may(r) $$;
 
--- True if a request or batch is waiting on this item and fence. Scheduled reconciles skip it, as they raise the fence.
+-- True if a request, a batch or a queue's command is waiting on this item and fence. Scheduled reconciles skip it, as
+-- they raise the fence.
 CREATE OR REPLACE FUNCTION fencewatch.request_waits(of_item bigint, of_fence bigint) RETURNS boolean
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM fencewatch.second_person_request r
@@ -202,6 +204,7 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
                       AND r.ended_at IS NULL
                       AND fencewatch.waits(r))
         OR fencewatch.batch_holds(of_item, of_fence)
+        OR fencewatch.left_to_command_until(of_item, of_fence) IS NOT NULL
 $$;
 
 -- Fill in a decision's subject: the item as the requester saw it. Row-level security hides other tenants' requests.

@@ -68,7 +68,9 @@ LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     of_mirror text;
 BEGIN
-    IF w.state = 'unknown' AND w.closed   -- its history is gone, on which a decision would rest
+    IF of_verb = 'run_elsewhere' AND fencewatch.rerun_command_of(w.item_id) IS NULL THEN
+        RETURN 'no_rerun_command';
+    ELSIF w.state = 'unknown' AND w.closed   -- its history is gone, on which a decision would rest
        AND EXISTS (SELECT FROM fencewatch.erasure_item i WHERE i.item_id = w.item_id AND i.result = 'cleared') THEN
         RETURN 'ended';
     END IF;
@@ -76,6 +78,9 @@ BEGIN
     IF is_attached AND of_mirror IS NULL
        AND (w.state = ANY (states) OR of_verb = 'approve' AND fencewatch.is_rejected(w)) THEN
         of_mirror := fencewatch.profile_refusal(of_verb, w);
+    END IF;
+    IF of_verb = 'run_elsewhere' THEN   -- apart from the write, it needs all that a redrive needs
+        of_verb := 'redrive';
     END IF;
     IF of_mirror IS NOT NULL THEN
         RETURN of_mirror;
@@ -263,7 +268,9 @@ CREATE OR REPLACE FUNCTION fencewatch.not_theirs(
 RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN fencewatch.is_not_offered(of_verb) THEN 'not_offered'
-                WHEN NOT fencewatch.is_entitled(person, of_verb, of_tenant) THEN 'not_permitted'
+                WHEN NOT fencewatch.is_entitled(person, of_verb, of_tenant)
+                     OR of_verb = 'run_elsewhere' AND NOT fencewatch.is_entitled(person, 'redrive', of_tenant)
+                THEN 'not_permitted'
                 WHEN (EXISTS (SELECT FROM fencewatch.team_member) OR EXISTS (SELECT FROM fencewatch.teams_decide))
                      AND (of_verb = 'reveal_payload'
                           OR EXISTS (SELECT FROM fencewatch.verbs() v WHERE v.verb = of_verb AND v.by_team))

@@ -3,6 +3,9 @@
 from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs.row import Choice, LongText, Option, Process, Text, Verb
 
+RERUNS = ("redrive", "run_elsewhere")
+"""The actions that let an unknown item run again. They have the same conditions and warnings."""
+
 ON_CALL = (
     Verb(
         code="revoke",
@@ -117,6 +120,31 @@ ON_CALL = (
             "key_window_over": "The provider may have forgotten its key, so a retry may send it again. Reconcile"
             " again, then record a verdict.",
         },
+    ),
+    Verb(
+        code="run_elsewhere",
+        button="Run elsewhere",
+        submit="I will run it elsewhere",
+        does="lets you run it again with your queue’s own command",
+        done="Left to your queue’s command",
+        next="Run that command within an hour.",
+        effect="Records that the user will run the item again with its queue's own command. For an hour, its row may leave"
+        " the table without an alarm. The item stays `unknown` until it does.",
+        condition="The table is attached. Fencewatch cannot run the row again, but its profile has a `rerun_command` for"
+        " it. All other conditions of `redrive` apply, and the user needs that permission too.",
+        states=(State.UNKNOWN,),
+        leads_to=(State.UNKNOWN,),
+        changes=("closed",),
+        template="run_elsewhere.html",
+        reasons=("The system says that it did not happen", "The cause is fixed"),
+        roles=("operator",),
+        comes_with="redrive",
+        allows_second_approver=True,
+        allows_batch=True,
+        works_on_mirror=True,
+        needs_mirror=True,
+        command="record that you will run an item again with its queue's own command, on an attached table",
+        refusals={"no_rerun_command": "Only for a job that its queue's command can run again, and Fencewatch cannot."},
     ),
     Verb(
         code="run_now",

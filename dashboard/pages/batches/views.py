@@ -49,6 +49,7 @@ from fencewatch.workitems.queries.common.reading import database_clock, in_parts
 from fencewatch.workitems.states import State
 from fencewatch.workitems.text.spreadsheets import csv_lines
 from fencewatch.workitems.verbs import ON_BATCHES, VERBS
+from fencewatch.workitems.verbs.on_call import RERUNS
 
 SPEEDS = ((1, "1 a second"), (20, "20 a second"), (100, "100 a second"), (NO_LIMIT, "as fast as possible"))
 FIRST = (1, 3, 10, 50)
@@ -199,11 +200,12 @@ def _outcomes(of: Batch, *, only: str, after: int) -> Outcomes | None:
 
 def _lacking_approver(of: Batch, then: Mapping[str, bool]) -> list[JobFacts | None]:
     """Return the job types whose rule keeps the user's batch waiting for nobody, or None if no rule would help."""
-    verb = "redrive" if then.get("redrive") else of.given.get("then", of.verb)
-    if of.stage not in ("preview", "asked") or not (of.takes_two or then.get("redrive")):
+    rerun = next((verb for verb in RERUNS if then.get(verb)), None)
+    verb = rerun or of.given.get("then", of.verb)
+    if of.stage not in ("preview", "asked") or not (of.takes_two or rerun):
         return []
     found = batches.lacking_approver(of, verb)
-    by_rule = [facts for facts in found if facts.approval_rule == TWO and verb in ("redrive", "approve")]
+    by_rule = [facts for facts in found if facts.approval_rule == TWO and verb in (*RERUNS, "approve")]
     return [*by_rule[:3]] or ([None] if found else [])
 
 

@@ -40,6 +40,7 @@ _VERDICT_WITHOUT_LOOKUP = replace(
         *VERBS["verdict"].consequences,
     ),
 )
+_RUN_ELSEWHERE = replace(VERBS["run_elsewhere"], button=VERBS["run_elsewhere"].submit)
 REVEAL_ALL = replace(VERBS["reveal"], does="shows its ids, error and payload, and logs that you saw them")
 
 
@@ -147,7 +148,11 @@ def forms_for_item(
         )
 
     applies, by_hand = applicable_actions(item), item.facts.is_reconciled_by_hand
-    reworded = {"verdict": _VERDICT_WITHOUT_LOOKUP if by_hand else None, "reveal": REVEAL_ALL}
+    reworded = {
+        "verdict": _VERDICT_WITHOUT_LOOKUP if by_hand else None,
+        "reveal": REVEAL_ALL,
+        "run_elsewhere": _RUN_ELSEWHERE,
+    }
     return tuple(form(one) for one in offers if one.verb in applies and not (by_hand and one.verb == "reconcile"))
 
 

@@ -7,7 +7,9 @@ from collections.abc import Container, Mapping, Sequence
 
 from fencewatch.workitems.operations.actions import Offer
 from fencewatch.workitems.queries.work.item import Item
+from fencewatch.workitems.verbs.on_call import RERUNS
 
+_AFTER_DENIAL = (*RERUNS, "abandon")
 # The refusals that the first action removes.
 _CURED_BY: Mapping[str, Container[str | None]] = {
     "verdict": {
@@ -21,7 +23,7 @@ _CURED_BY: Mapping[str, Container[str | None]] = {
 def follow_ups_on(item: Item, verb: str, offers: Sequence[Offer]) -> dict[str, bool]:
     """Return the actions that the form of `verb` offers to take next, each with whether it needs a second approver."""
     after_take = "redrive" if item.facts.is_safe_to_repeat else "confirm_exit"
-    wanted = ["redrive", "abandon"] if verb == "verdict" else [after_take]
+    wanted = _AFTER_DENIAL if verb == "verdict" else [after_take]
     cured = {offer.verb for offer in offers if offer.because in _CURED_BY.get(verb, ())}
     return {one: one in item.cautions.takes_two for one in wanted if one in cured}
 
@@ -35,7 +37,7 @@ def split(verb: str, fields: Mapping[str, str]) -> tuple[dict[str, str], str]:
         is_offered = verb == "revoke" and fields["then"] in ("redrive", "confirm_exit")
         return dict(fields), fields["then"] if is_offered else ""
     first = {**fields, "evidence": fields["evidence"] if fields["evidence"].strip() else fields["reason"]}
-    if fields["verdict"] not in ("did_not_happen+redrive", "did_not_happen+abandon"):
+    if fields["verdict"] not in (f"did_not_happen+{then}" for then in _AFTER_DENIAL):
         return first, ""
     first["verdict"], then = fields["verdict"].split("+")
     return first, then

@@ -13,6 +13,7 @@ from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.queries.batches.batches import has_taken_items
 from fencewatch.workitems.queries.work.item import Item
+from fencewatch.workitems.verbs.on_call import RERUNS
 
 NOT_CONFIRMED = ActionResult(outcome="refused", because="exit_not_confirmed")
 
@@ -30,7 +31,7 @@ def is_asked_for_item(request: Any, item: Item) -> bool:
 
 def is_asked_for_batch(request: Any, batch: Batch, *, then: str = "") -> bool:
     """Return whether the batch's start, with the follow-up `then`, needs the confirmation. Call it in a context."""
-    redrives = batch.verb == "redrive" or (batch.verb, then) == ("verdict", "redrive")
+    redrives = batch.verb in RERUNS or (batch.verb == "verdict" and then in RERUNS)
     return redrives and batch.stage == "preview" and _has_profile(request) and has_taken_items(batch)
 
 

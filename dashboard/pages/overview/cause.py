@@ -58,6 +58,7 @@ from fencewatch.workitems.queries.overview.causes import STALLED, Cause, Waiting
 from fencewatch.workitems.queries.work.next_step import Step
 from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import VERBS
+from fencewatch.workitems.verbs.on_call import RERUNS
 
 NAMING = ("state", "stalled", "retrying", "type", "because", "fault")  # the work list's filters that name a cause
 _PAUSE_REASONS = {  # without the error, which may come from another tenant's item
@@ -201,7 +202,7 @@ def _other_verbs(cause: Waiting, step: Step | None) -> list[str]:
     """Return the actions for all items that a cause's page offers, besides its usual one and that of its next step."""
     if cause.retries:
         return ["run_now"]
-    if cause.state == State.UNKNOWN and (cause.verb != "verdict" or (step and step.verb in ("redrive", "abandon"))):
+    if cause.state == State.UNKNOWN and (cause.verb != "verdict" or (step and step.verb in (*RERUNS, "abandon"))):
         return ["redrive", "abandon"]
     return ["abandon"] if cause.has_failed and abilities().run_jobs else []
 

@@ -13,6 +13,7 @@ from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import VERBS
 
 RECONCILE_AND_RUN = "Reconcile and run again"
+_LABELS = {"abandon": "Cancel these items", "run_elsewhere": "I will run them elsewhere"}
 _OF_PAYLOADS = ("check", "approve", "replace", "reject")
 
 
@@ -76,7 +77,7 @@ def button_for(cause: Waiting, verb: str, allowed: Container[str]) -> Button | N
         return Button(cause=cause, verb=verb, label="Decide") if cause.state == State.QUARANTINED else None
     if not VERBS[verb].allows_batch:
         return None
-    return Button(cause=cause, verb=verb, label="Cancel these items" if verb == "abandon" else VERBS[verb].button)
+    return Button(cause=cause, verb=verb, label=_LABELS.get(verb) or VERBS[verb].button)
 
 
 def _asks_first(cause: Waiting) -> bool:

@@ -31,6 +31,7 @@ from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.work import find
 from fencewatch.workitems.queries.work.item import Item, read_item
 from fencewatch.workitems.verbs import CLOSE_DOUBLE, VERBS
+from fencewatch.workitems.verbs.on_call import RERUNS
 
 
 @post_only
@@ -76,7 +77,7 @@ def close_double(request: HttpRequest, digest: bytes) -> HttpResponseBase:
 
 def _unconfirmed_exit(request: Any, digest: bytes, verb: str, expected: ExpectedState) -> ActionReport | None:
     """Return the refusal of a redrive that lacks its confirmation. The database refuses a stale or invalid form."""
-    if verb != "redrive" or expected.token is None or not worker_exit.may_be_missing(request):
+    if verb not in RERUNS or expected.token is None or not worker_exit.may_be_missing(request):
         return None
     with request_context(request) as person:
         item = _current_item(person, digest)

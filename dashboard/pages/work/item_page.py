@@ -35,6 +35,7 @@ from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.verbs import VERBS
 
 _OFFERS = "what you may do"
+_NOT_SHOWN = {"not_offered", "no_rerun_command"}  # codes of refusals
 _DONE_ELSEWHERE = {"may_have_acted", "replaced_already"}  # codes of refusals
 
 
@@ -50,7 +51,7 @@ def item_context(
     """Build the context for item.html, including its action forms. Call this inside `operator_context`."""
     with in_parts() as parts:  # if the details timed out, the page offers no actions
         offers = (parts.read(_OFFERS, lambda: actions.offers(item.digest)) if item.has_details else None) or ()
-    offers = tuple(offer for offer in offers if offer.because != "not_offered" and _is_known_here(offer.verb))
+    offers = tuple(offer for offer in offers if offer.because not in _NOT_SHOWN and _is_known_here(offer.verb))
     before = request.GET.get("before", "")
     own = reverse("item", args=[item.full])
     user_id = request.person.user_id

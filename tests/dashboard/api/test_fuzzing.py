@@ -155,6 +155,7 @@ def test_no_request_breaks_the_server_or_its_schema(
     answers = [json.loads(line) for line in (tmp_path / "answers.jsonl").read_text().splitlines()]
     print(len(answers), "requests:", Counter((status, code) for _, status, code in answers).most_common())
     assert {name for name, status, _ in answers if status == 200} == set(ENDPOINTS) - {
-        "confirm_exit_item"
+        "confirm_exit_item",
+        "run_elsewhere_item",
     }  # for mirrors
     assert {code for _, status, code in answers if status >= 500} <= {"too_slow", "busy"}  # on a busy machine

@@ -146,6 +146,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM fencewatch.attachment a
                     WHERE of_verb = ANY (fencewatch.not_on_mirror())
                        OR of_verb = 'run_now' AND NOT a.names -> 'columns' ? 'due_at'
+                       OR of_verb = 'run_elsewhere' AND NOT a.names -> 'columns' ? 'rerun_command'
                        OR a.is_temporary AND of_verb NOT IN ('search', 'reveal'))
 $$;
 
@@ -189,7 +190,8 @@ BEGIN
                                       AND NOT (m.facts -> 'is_parked')::boolean THEN 'park' END
                         THEN 'unsafe_for_row'
                         -- The other row may have run the operation, even if it is deleted by now.
-                        WHEN of_verb IN ('redrive', 'approve') AND (m.had_twin OR m.item_operation IS NOT NULL)
+                        WHEN of_verb IN ('redrive', 'run_elsewhere', 'approve')
+                             AND (m.had_twin OR m.item_operation IS NOT NULL)
                         THEN 'identity_shared'
                         WHEN of_verb = 'revoke' AND NOT a.names -> 'columns' ?| '{fence,claim}'
                              AND w.lease_expires_at >= CASE WHEN current_setting('fencewatch.obstacles', true) <> ''

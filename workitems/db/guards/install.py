@@ -109,6 +109,7 @@ FILES = (
     "operations/last_lookup.sql",
     "operations/recounts.sql",
     "operations/run_now.sql",
+    "operations/run_elsewhere.sql",
     "operations/worker_exits.sql",
     "operations/reveal.sql",
     "features/audit/id_export.sql",

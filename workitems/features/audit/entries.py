@@ -40,7 +40,8 @@ _COLUMNS = (
     " ARRAY(SELECT jsonb_array_elements_text(e.subject -> 'items') WHERE e.verb = 'export_ids' LIMIT 100),"
     " e.job_type,"
     " (SELECT max(v.entry_id) FROM fencewatch.audit_entry v"
-    "   WHERE e.verb IN ('redrive', 'abandon', 'approve') AND e.outcome = 'applied' AND v.op_digest = e.op_digest"
+    "   WHERE e.verb IN ('redrive', 'run_elsewhere', 'abandon', 'approve') AND e.outcome = 'applied'"
+    "     AND v.op_digest = e.op_digest"
     "     AND v.verb IN ('verdict', 'reconcile') AND v.outcome = 'applied' AND v.fence_after = e.fence_before"
     "     AND v.entry_id < e.entry_id AND e.subject -> 'safe_to_repeat' IS NULL)"
 )

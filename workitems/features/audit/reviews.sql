@@ -23,11 +23,12 @@ RETURN CASE kind
     ELSE outcome = 'applied' AND CASE kind
         WHEN 'reveals' THEN verb IN ('reveal', 'export_ids', 'search', 'export_audit')
         WHEN 'overrides' THEN
-            verb IN ('cut_over', 'approve', 'redrive', 'rule_loosen', 'confirm_lossless', 'end_resend_period',
-                     'lift_legal_hold', 'resume')
+            verb IN ('cut_over', 'approve', 'redrive', 'run_elsewhere', 'rule_loosen', 'confirm_lossless',
+                     'end_resend_period', 'lift_legal_hold', 'resume')
             AND CASE verb WHEN 'cut_over' THEN subject ? 'missing'
                           WHEN 'approve' THEN subject ?| '{payload,verdict_stands_in}'
                           WHEN 'redrive' THEN subject ? 'verdict_stands_in'
+                          WHEN 'run_elsewhere' THEN subject ? 'verdict_stands_in'
                           ELSE (subject ? 'effective_at') IS NOT TRUE END IS TRUE
         -- Entries from before schema 23 lack `effective_at`, and keep the kind under which they were signed off.
         WHEN 'destruction' THEN

@@ -147,6 +147,8 @@ def _facts(table: Table, row: Row) -> dict[str, Any]:
     }
     if row.why_not or row.may_get_reason:  # with this key, the reasons are read again each minute
         facts["why_not"] = row.why_not
+    if row.rerun_command and row.state == DEAD and ("requeue" in row.why_not or "requeue" not in profile.write):
+        facts["rerun_command"] = row.rerun_command
     if profile.read.keys() >= {"payload", "payload_hash"}:
         facts["payload"] = row.payload
     # Schema 20 hashed `updated_at` as evaluated with the real clock. If the row was not written since, that stored mark

@@ -44,7 +44,9 @@ CREATE OR REPLACE FUNCTION fencewatch.alarm_of(
     r fencewatch.read_row, m fencewatch.mirrored_row, was fencewatch.work_item)
 RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-SELECT CASE WHEN r.state = 'gone'
+SELECT CASE WHEN m.facts ? 'rerun_command' AND fencewatch.left_to_command_until(was.item_id, was.fence) IS NOT NULL
+            THEN NULL   -- a user has said that the queue's command will rerun it
+            WHEN r.state = 'gone'
             THEN CASE WHEN was.state IN ('unknown', 'quarantined') AND NOT was.closed THEN 'vanished' END
             WHEN m.is_kept AND r.state IN ('queued', 'claimed') AND was.state NOT IN ('queued', 'gone', r.state)
                  AND EXISTS (SELECT FROM fencewatch.reconcile_run a

@@ -1,5 +1,5 @@
--- A row's labels: the kind of its error, and its profile's reasons against a write. They are not part of the row's
--- version, so a change of labels voids no verdict, check, request or batch.
+-- A row's labels: the kind of its error, its profile's reasons against a write, and the command that reruns it. They
+-- are not part of the row's version, so a change of labels voids no verdict, check, request or batch.
 --
 -- If pages show a label other than the item's outcome code, the item's `fault` holds that label (text/error_kinds.py),
 -- and it alone names the item's cause. The reasons are in `facts`, keyed by the name of the SET list.
@@ -41,7 +41,8 @@ BEGIN
     END IF;
     UPDATE fencewatch.mirrored_row m
        SET relabel_at = fencewatch.relabel_time(r),
-           facts = m.facts - 'why_not' || jsonb_strip_nulls(jsonb_build_object('why_not', r.facts -> 'why_not'))
+           facts = m.facts - 'why_not' - 'rerun_command' || jsonb_strip_nulls(jsonb_build_object(
+                       'why_not', r.facts -> 'why_not', 'rerun_command', r.facts -> 'rerun_command'))
      WHERE m.item_id = of_item AND m.relabel_at IS DISTINCT FROM fencewatch.relabel_time(r);
     UPDATE fencewatch.work_item w
        SET fault = r.fault, state = w.state   -- naming the state updates the counts

@@ -19,7 +19,7 @@ READ = {
     **COLUMNS,
     **dict.fromkeys(("claimable", "unfinished", "invalid_payload"), CONDITION),
     **dict.fromkeys(("due_at", "failing_since"), TIME),
-    **dict.fromkeys(("claim", "error", "payload", *WHY_NOT.values()), TEXT),
+    **dict.fromkeys(("claim", "error", "payload", "rerun_command", *WHY_NOT.values()), TEXT),
 }
 """The keys of `[read]`, with the kind of value of each."""
 LATE_WRITES = ("accepted", "rejected while parked", "rejected")

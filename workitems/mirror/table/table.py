@@ -197,6 +197,7 @@ class Table:
             "payload": "NULL::text",
             "why_not": f"jsonb_strip_nulls(jsonb_build_object({', '.join(reasons)}))",
             "may_get_reason": self._may_get_reason,
+            "rerun_command": f"left({self._text('rerun_command')}, 300)",
             "key": f"ARRAY[{', '.join(f't.{one.quoted}::text' for one in self.key)}]",
         }
         values |= {name: sql_text.with_clock(values["updated_at"], clock) for name, clock in STILL_CLOCKS.items()}

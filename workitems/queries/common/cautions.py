@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
+from fencewatch.workitems.verbs.on_call import RERUNS
 
 CHANGED = "has changed since it was quarantined or revealed. Reveal it again before you decide."
 STANDS_IN = (
@@ -21,7 +22,7 @@ class Cautions:
     may_have_live_worker: bool = True
     payload_changed_at: datetime.datetime | None = None
     may_stand_in: bool = False
-    takes_two: Sequence[str] = ()  # those of `redrive` and `abandon` that need a second approver, after a verdict
+    takes_two: Sequence[str] = ()  # those of the reruns and `abandon` that need a second approver, after a verdict
     exit_confirmed_by: int | None = None
     exit_confirmed_at: datetime.datetime | None = None
 
@@ -30,7 +31,7 @@ class Cautions:
         found = []
         if verb == "approve" and self.payload_changed_at:
             found.append(f"The payload {CHANGED}")
-        if verb in ("redrive", "approve", "verdict") and self.may_stand_in:
+        if verb in (*RERUNS, "approve", "verdict") and self.may_stand_in:
             found.append(f"The lookup has given no answer that it did not happen. {STANDS_IN}")
         return " ".join(found)
 

@@ -48,7 +48,8 @@ RETURNS TABLE (op_digest bytea, may_have_live_worker boolean, payload_changed_at
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT w.op_digest, fencewatch.may_have_live_worker(w), fencewatch.payload_changed_at(w),
            fencewatch.may_stand_in(w, false),
-           ARRAY(SELECT v FROM unnest('{redrive,abandon}'::text[]) v WHERE fencewatch.takes_two(v, w)),
+           ARRAY(SELECT v FROM unnest('{redrive,run_elsewhere,abandon}'::text[]) v
+                  WHERE fencewatch.takes_two(v, w)),
            (e.detail ->> 'by')::bigint, e.at
       FROM fencewatch.work_item w, fencewatch.confirmed_exit_of(w) e
      WHERE w.ctid = ANY ((SELECT fencewatch.places_of(of_items))::tid[])
@@ -59,6 +60,9 @@ CREATE OR REPLACE FUNCTION fencewatch.with_notes_about(w fencewatch.work_item, o
 RETURNS text[]
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+    IF of_verb = 'run_elsewhere' THEN
+        of_verb := 'redrive';
+    END IF;
     IF 'live_worker' <> ALL (notes) AND of_verb IN ('revoke', 'reconcile', 'verdict', 'redrive', 'abandon') THEN
         notes := notes || ARRAY(SELECT 'live_worker' WHERE fencewatch.may_have_live_worker(w));
     END IF;

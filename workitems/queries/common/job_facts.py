@@ -23,6 +23,7 @@ from fencewatch.workitems.states import (
     next_owner,
 )
 from fencewatch.workitems.text.zones import abbreviation, in_zone
+from fencewatch.workitems.verbs.on_call import RERUNS
 
 _NO_CEILING = 2**31 - 1  # stored for a file-declared job type that has no attempts ceiling
 _LACKS_LEASE = "SELECT 1 FROM fencewatch.attachment WHERE names #> '{library,has_lease}' = 'false'"
@@ -185,7 +186,7 @@ class JobFacts:
                 [_UNREAD] * self.has_unread_payloads
                 + [_EARLIER] * (is_unsafe and not (self.reconciles and (self.can_repeat or self.forgets_keys)))
             )
-        if verb == "redrive" and begun and self.forgets_keys:
+        if verb in RERUNS and begun and self.forgets_keys:
             return f"{_KEY_OF_ANY_AGE} {_END_IT_FIRST}" if may_be_alive else _KEY_OF_ANY_AGE
         if self.is_safe_to_repeat or not may_be_alive:
             return ""
@@ -195,7 +196,7 @@ class JobFacts:
             return _MAY_BE_ALIVE if verb in ("verdict", "redrive", "abandon") else ""
         if verb in ("reconcile", "verdict"):
             return f"{FROZEN} Make sure that its process has ended before the other system is asked."
-        if verb in ("redrive", "abandon"):
+        if verb in (*RERUNS, "abandon"):
             return (
                 f"{FROZEN} The answer counts only if that process had ended before the other system was asked."
                 " Otherwise end it, and reconcile again."

@@ -15,6 +15,7 @@ from fencewatch.workitems.queries.common.payload_checks import CheckRun, newest_
 from fencewatch.workitems.queries.common.rows import Row
 from fencewatch.workitems.states import MirrorState, State
 from fencewatch.workitems.verbs import ACKNOWLEDGE, CLOSE_DOUBLE, VERBS, labels
+from fencewatch.workitems.verbs.on_call import RERUNS
 
 WAITS = {
     "worker": "Wait for a worker",
@@ -36,6 +37,7 @@ WAITS = {
     "confirmation": "Wait for the table’s answer",
     "resumption": "Wait for the database to resume",
     "write_access": "Wait for write access",
+    "command": "Run it with your queue’s command",
     "owner": "Left to its owner",
     "elsewhere": "Left to your own tools",
 }
@@ -51,7 +53,10 @@ _WAIT_FOR = {
     "suspended": "resumption",
     "read_only": "write_access",
 }
-_MATTERS = "SELECT * FROM fencewatch.open_matters(%b::bytea[])"
+_MATTERS = """
+SELECT * FROM fencewatch.open_matters(%(items)b::bytea[])
+         FULL JOIN fencewatch.left_to_commands(%(items)b::bytea[]) USING (op_digest)
+"""
 _BEFORE_SETTLING = ("settle_time", "reconcile")
 _AWAITING_EXIT = "SELECT * FROM fencewatch.awaiting_exit(%b::bytea[])"
 _ALARM = "SELECT kind FROM fencewatch.alarms(NULL, NULL, 'infinity', 1, %s)"
@@ -66,6 +71,7 @@ class Step:
     owner: str
     until: datetime.datetime | None = None  # when a wait ends, if that is known
     barred: tuple[tuple[str, str], ...] = ()  # the better actions, each with the code of its refusal
+    command: str = ""  # the queue's own, if the item is left to it
 
     @property
     def verb(self) -> str:
@@ -82,7 +88,7 @@ class Step:
 
 @dataclass(frozen=True)
 class _Matters:
-    """A row of `fencewatch.open_matters`."""
+    """A row of `fencewatch.open_matters`, with that of `fencewatch.left_to_commands`."""
 
     has_alarm: bool = False
     has_double: bool = False
@@ -90,6 +96,8 @@ class _Matters:
     was_asked_in_vain: bool = False
     is_too_early: bool = False
     settles_at: datetime.datetime | None = None
+    command: str | None = None
+    command_until: datetime.datetime | None = None
 
 
 _NO_MATTERS = _Matters()
@@ -99,7 +107,7 @@ def next_steps(rows: Sequence[Row]) -> Mapping[bytes, Step]:
     """Return the next step of each of these items that has one, by digest. Call this inside `operator_context`."""
     if not rows:
         return {}
-    found = fetch_all(_MATTERS, [[row.digest for row in rows]], using=DASHBOARD)
+    found = fetch_all(_MATTERS, {"items": [row.digest for row in rows]}, using=DASHBOARD)
     matters = {bytes(digest): _Matters(*rest) for digest, *rest in found}
     checks = newest_checks([row.stored for row in rows if _has_checks(row)], at=rows[0].stored.clock)
     can = abilities()
@@ -155,6 +163,8 @@ def _wanted(row: Row, matters: _Matters, check: CheckRun | None, can: Abilities)
         return Step(code=CLOSE_DOUBLE.code, owner=row.facts.owner or "On-call")
     if matters.has_request:
         return Step(code="second_approver", owner="A second approver")
+    if matters.command:
+        return Step(code="command", owner="On-call", until=matters.command_until, command=matters.command)
     if row.closed or row.state in (State.SUCCEEDED, MirrorState.GONE) or row.stored.archived_at:
         return None
     wanted = _by_state(row, matters, check, can)
@@ -190,7 +200,7 @@ def _for_payload(row: Row, check: CheckRun | None) -> str | Sequence[str]:
 def _for_unknown(row: Row, matters: _Matters) -> str | Sequence[str]:
     asks = ["reconcile"] * row.facts.reconciles
     if row.stored.is_denied or row.facts.is_safe_to_repeat:
-        ends = ["abandon", "redrive"] if row.was_declined else ["redrive", "abandon"]
+        ends = ["abandon", *RERUNS] if row.was_declined else [*RERUNS, "abandon"]
         return [*ends, *asks, "verdict"]
     if matters.is_too_early:
         return "settle_time" if _is_settling(row, matters) else [*asks, "verdict"]

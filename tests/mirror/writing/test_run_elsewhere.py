@@ -1,0 +1,162 @@
+"""A failed row that only its queue's own command can rerun is left to that command, under the rules of a redrive."""
+
+import html
+import io
+import re
+
+import pytest
+from django.core.management import call_command
+
+from fencewatch.dashboard.services import actions
+from fencewatch.workitems.features.foreign import runner
+from fencewatch.workitems.mirror.profiles.profile_file import read_profile
+from tests.factories import batches
+from tests.factories.api_client import api_of, problem
+from tests.factories.people import add_person
+from tests.factories.tombstones import age_history
+from tests.fixtures.attach_folder import _form, words
+from tests.mirror.attached import WHY
+from tests.mirror.refunds import Keeper, add
+
+pytestmark = pytest.mark.system
+COMMAND = "bin/retry-job"
+PROFILE = f"""
+table = "work_item"
+key = ["tenant_id", "operation_id"]
+[read]
+state = "CASE state WHEN 'unknown' THEN 'dead' ELSE state END"
+claimable = "state = 'queued'"
+fence = "fence"
+lease_expires_at = "lease_expires_at"
+updated_at = "updated_at"
+tenant_id = "tenant_id"
+operation_id = "operation_id"
+why_not_requeue = "CASE WHEN operation_id ~ 'signed|doomed' THEN 'It is signed.' END"
+rerun_command = "CASE WHEN operation_id !~ 'doomed' THEN '{COMMAND}' END"
+[write]
+park = "state = 'unknown', lease_owner = NULL, lease_expires_at = NULL"
+requeue = "state = 'queued'"
+succeed = "state = 'succeeded'"
+"""
+OFFER = "I will run it elsewhere"
+
+
+@pytest.fixture
+def start(team, attach):
+    def start(*operations, profile=PROFILE):
+        add(team, "unknown", *operations)
+        attached = attach(profile=profile)
+        attached.let_settle()
+        return attached
+
+    return start
+
+
+def delete(attached, *operations):
+    attached.team.superuser.execute("DELETE FROM work_item WHERE operation_id = ANY (%s)", [list(operations)])
+    attached.scan()
+
+
+def cause_page(attached):
+    (link,) = set(re.findall(r'href="(/causes/\?[^"#]*)', attached.ada.get("/").text))
+    return attached.text(html.unescape(link))
+
+
+def test_it_is_offered_only_where_the_command_can_rerun_a_row_and_fencewatch_cannot(start):
+    attached = start("plain", "signed", "doomed")
+    steps = {}
+    for job in attached.items():
+        attached.deny(job)
+        page = attached.ada.get(attached.page(job)).text
+        steps[job] = (page.partition('next-action" name="act" id="act-')[2].partition('"')[0], "elsewhere" in page)
+    assert steps == {"plain": ("redrive", False), "signed": ("run_elsewhere", True), "doomed": ("abandon", False)}
+
+
+def test_it_needs_a_verdict_and_a_second_approver_and_then_the_row_leaves_without_an_alarm(start, team):
+    attached = start("signed", "signed, pruned")
+    api, path = api_of(add_person("olga", None)), f"items/{attached.digest('signed').hex()}"
+
+    def refusal():
+        seen = {name: api.get(path).json()[name] for name in ("state", "fence", "revision")}
+        return problem(api.post(f"{path}/run-elsewhere", seen | {"reason": WHY}))[1]
+
+    assert refusal() == "no_fresh_verdict"
+    assert attached.send(attached.form("signed", "verdict"), verdict="did_not_happen+run_elsewhere").status_code == 303
+    assert refusal() == "second_person_asked"
+    assert COMMAND not in attached.text(attached.page("signed"))
+    before = team.superuser.execute("SELECT xmin::text FROM work_item").fetchall()
+    assert attached.agree().status_code == 303
+    assert team.superuser.execute("SELECT xmin::text FROM work_item").fetchall() == before
+    assert f"Run {COMMAND} with its id" in attached.text(attached.page("signed"))
+    assert attached.entries("signed")[-1] == ("run_elsewhere", "applied")
+
+    delete(attached, "signed", "signed, pruned")
+    assert attached.alarms() == {"signed, pruned": "vanished"}
+
+
+def test_a_job_that_nobody_runs_within_the_hour_needs_a_new_decision_and_raises_the_alarm(start):
+    attached = start("signed")
+    attached.deny("signed")
+    attached.act("signed", "run_elsewhere")
+    age_history(attached.ours, days=1)
+    assert attached.form("signed", "run_elsewhere") is None
+    assert "record what you find" in attached.text(attached.page("signed"))
+    delete(attached, "signed")
+    assert attached.alarms() == {"signed": "vanished"}
+
+
+def test_a_job_that_has_failed_again_is_no_longer_left_to_the_command(start, team):
+    attached = start("signed")
+    attached.deny("signed")
+    attached.act("signed", "run_elsewhere")
+    team.superuser.execute("UPDATE work_item SET fence = fence + 1")
+    attached.scan()
+    assert (attached.alarms(), COMMAND in attached.text(attached.page("signed"))) == ({}, False)
+    delete(attached, "signed")
+    assert attached.alarms() == {"signed": "vanished"}
+
+
+def test_a_role_that_may_not_run_a_job_again_may_not_run_it_elsewhere(start):
+    attached = start("signed")
+    attached.deny("signed")
+    assert attached.form("signed", "run_elsewhere")
+    call_command("permission", "revoke", "operator", "redrive", f"--reason={WHY}", stdout=io.StringIO())
+    assert attached.form("signed", "run_elsewhere") is None
+
+
+def test_the_last_lookup_stops_it_if_the_effect_has_arrived(start, provider, monkeypatch):
+    monkeypatch.setattr(runner, "POLL_SECONDS", 0.02)
+    monkeypatch.setattr("django.conf.settings.RECONCILE_EVERY_SECONDS", 0)
+    attached = start(late := "ch_signed_1", unpaid := "ch_signed_2")
+    monkeypatch.setattr(actions, "_pause", (keeper := Keeper(attached)).ask)
+    keeper.ask()
+    provider.refund(late)
+    assert attached.send(attached.form(late, "run_elsewhere")).status_code == 303
+    assert attached.agree().status_code == 409
+    attached.act(unpaid, "run_elsewhere")
+    keeper.ask()  # the schedule leaves it alone
+    assert (attached.items()[late], COMMAND in attached.text(attached.page(unpaid))) == ("succeeded", True)
+
+
+def test_a_cause_and_its_batch_offer_it_in_place_of_cancel(start):
+    attached = start(*(jobs := ("signed_1", "signed_2", "signed_3")))
+    attached.deny("signed_1")
+    assert "I will run them elsewhere" in cause_page(attached)
+    page = attached.ada.post("/batches/new/", {"verb": "verdict", "item": [attached.digest(j).hex() for j in jobs]}).url
+    preview = attached.ada.get(page)
+    assert (OFFER in words(preview), "did_not_happen+redrive" in preview.text) == (True, False)
+    assert attached.send(_form(preview.text, "/start/"), verdict="did_not_happen+run_elsewhere").status_code == 303
+    assert attached.send(_form(attached.ben.get(page).text, "/agree/"), attached.ben).status_code == 303
+    attached.run_batches(6)
+    assert batches.standing(attached.ours, page.split("/")[2])[0] == "ended"
+    assert "It is left to your queue’s command" in attached.text(page)
+    delete(attached, *jobs)
+    assert (set(attached.items().values()), attached.alarms()) == ({"gone"}, {})
+
+
+def test_a_file_with_its_own_refusal_or_id_inherits_no_command(tmp_path):
+    inherits = {}
+    for key in ("why_not_requeue", "operation_id", "why_not_succeed"):
+        (file := tmp_path / f"{key}.toml").write_text(f"extends = 'laravel'\n[read]\n{key} = \"'No.'\"")
+        inherits[key] = "rerun_command" in read_profile(str(file))[0].read
+    assert inherits == {"why_not_requeue": False, "operation_id": False, "why_not_succeed": True}
