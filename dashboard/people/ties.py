@@ -91,3 +91,13 @@ def waiting(*, limit: int) -> list[Waiting]:
     """Return the reader's accounts that are not confirmed for every approver, the unconfirmed ones first."""
     sql = "SELECT user_id, username, state FROM fencewatch.accounts_to_confirm(%s)"
     return [Waiting(*row) for row in fetch_all(sql, [limit], using=DASHBOARD)]
+
+
+def first_waiting() -> list[Ties]:
+    """Return the ties of the first few accounts of `waiting`, for a note that says how to confirm them."""
+    return [found for account in waiting(limit=5) if (found := ties_of(account.user_id))]
+
+
+def without_confirmer() -> list[Ties]:
+    """Return those of the first waiting accounts that are unconfirmed, and that only the shell can confirm."""
+    return [one for one in first_waiting() if one.state == "unconfirmed" and not one.has_confirmer]

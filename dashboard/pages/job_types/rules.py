@@ -11,6 +11,7 @@ from django.urls import reverse
 from fencewatch.dashboard.pages.common.action_forms import posted_text
 from fencewatch.dashboard.pages.common.context import PersonRequest, operator_view
 from fencewatch.dashboard.pages.common.rendering import SeeOther, page
+from fencewatch.dashboard.people import ties
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.people.signed_calls import signed_call
 from fencewatch.dashboard.routing.actions import post_only
@@ -30,8 +31,8 @@ _NEEDS = {
     HARMLESS: "Running a job again needs neither. Choose this only if it may happen twice.",
 }
 _NOBODY = (
-    "Nobody could agree to a looser rule now. This installation has had a second account that could approve, so it"
-    " takes a colleague who is an operator or approver in all tenants."
+    "Nobody could agree to a looser rule now. This installation has had a second user, so it takes a confirmed"
+    " colleague who is an operator or approver in all tenants."
 )
 _FIELDS = ("job_type", "reason", "rule", "seen", "decision", "request_entry")
 
@@ -59,11 +60,18 @@ def rule_context(request: PersonRequest, job_type: str) -> dict[str, Any]:
             for rule, label in RULES.items()
             if job_type or rule != HARMLESS
         ],
-        "nobody_could_agree": _NOBODY if status.needs_second and not status.has_second else "",
+        "nobody_could_agree": _how_to_get_a_second() if status.needs_second and not status.has_second else "",
         "rule_request": asked,
         "requester": asked and names_of([asked.requested_by]),
         "for_item": _item_in(request.GET) or _item_in(request.POST),
     }
+
+
+def _how_to_get_a_second() -> str:
+    """Return the sentences for an administrator whose request nobody could agree to."""
+    commands = ", ".join(f"`{one.command}`" for one in ties.first_waiting())
+    way = f"To confirm an account, run in the shell: {commands}." if commands else "Invite one under People."
+    return f"{_NOBODY} {way}"
 
 
 def _why_not(status: RuleStatus, rule: str) -> str:
@@ -97,8 +105,8 @@ def change_rule(request: PersonRequest) -> HttpResponse:
     if given.get("decision", "agree") != "agree":
         messages.success(request, f"The request for {of} has ended.")
     elif context["rule_request"] and context["rule_request"].wanted == given.get("rule"):
-        alone = "" if context["rule"].has_second else f" {_NOBODY}"
-        messages.success(request, f"Requested for {of}. A second approver must agree.{alone}")
+        said = f"Requested for {of}. A second approver must agree. {context['nobody_could_agree']}"
+        messages.success(request, said.replace("`", "").rstrip())
     else:
         messages.success(request, f"The rule for {of} is: {RULES[context['rule'].rule]}.")
     if context["for_item"]:

@@ -44,9 +44,12 @@ class EmailForm(ReasonForm):
 def waiting(request: PersonRequest) -> HttpResponse:
     """List the accounts of an administrator's or auditor's tenants that wait for a confirmation."""
     found = ties.waiting(limit=LISTED + 1)
-    return page(
-        request, "people/people_confirm", {"table": WaitingTable(found[:LISTED]), "is_cut": len(found) > LISTED}
-    )
+    context = {
+        "table": WaitingTable(found[:LISTED]),
+        "is_cut": len(found) > LISTED,
+        "without_confirmer": ties.without_confirmer(),
+    }
+    return page(request, "people/people_confirm", context)
 
 
 @require_http_methods(["GET", "HEAD", "POST"])

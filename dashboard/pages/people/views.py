@@ -98,6 +98,7 @@ def people(request: PersonRequest) -> HttpResponse:
         "matches": matches,
         "no_tenant": no_tenant,
         "shortfalls": administered_shortfalls(),
+        "without_confirmer": ties.without_confirmer(),
         "may_add": options.PEOPLE_TABLE and request.person.menu.administers_all,
         "onward": found[PAGE_SIZE - 1].username if len(found) > PAGE_SIZE else "",
         "at": database_clock(),

@@ -151,7 +151,9 @@ def test_a_chain_of_invitations_confirms_nobody(ada: Any, iris: Any) -> None:
     assert administer(ada, "give", cyd, ("auditor", NORTH)) == "applied"
     assert confirm(iris, cyd) == 403, "iris may hold ben, and so have invited cyd"
     assert "That account comes first" in text(page_of(iris, cyd))
-    assert [confirm(iris, ben), confirm(iris, cyd), confirm(ben, cyd), confirm(ada, cyd)] == [303, 403, 403, 303]
+    assert [confirm(iris, ben), confirm(iris, cyd), confirm(ben, cyd)] == [303, 403, 403]
+    assert confirm(ada, cyd) == 403, "ada may have held ben when he invited cyd"
+    assert confirm(ada, invited(ben, "dan")) == 303
 
 
 def test_an_unconfirmed_auditor_confirms_nobody(ada: Any) -> None:

@@ -11,7 +11,7 @@ from fencewatch.workitems.features.alerting.notifications.notifier import rule_c
 from fencewatch.workitems.features.foreign import job_types
 from tests.factories import batches
 from tests.factories.administrators import administer, let_end
-from tests.factories.links import confirm, invited, just_signed_in, reset_password
+from tests.factories.links import confirm, invite, invited, just_signed_in, reset_password
 from tests.factories.people import add_person, signed_in
 from tests.fixtures.attach_folder import _form, words
 from tests.mirror.attached import Attached
@@ -138,7 +138,7 @@ def test_no_changes_to_users_let_one_person_loosen_the_rule_of_a_team_that_has_h
     ada, ben, chance = attached.people["ada"], attached.people["ben"], random.Random(seed)
     roles, held = [(role, None) for role in ("operator", "approver", "auditor", "administrator")], [ada]
 
-    def invite(by) -> None:
+    def add_puppet(by) -> None:
         held.append(invited(by, f"puppet{len(held)}", None, role=[role for role, _ in roles]))
 
     def reset(by) -> None:
@@ -146,8 +146,8 @@ def test_no_changes_to_users_let_one_person_loosen_the_rule_of_a_team_that_has_h
         held.append(ben)
 
     steps = [
-        invite,
-        invite,
+        add_puppet,
+        add_puppet,
         reset,
         lambda by: administer(by, "take", ben, *roles),
         lambda by: administer(by, "give", ben, *roles),
@@ -171,7 +171,8 @@ def test_no_changes_to_users_let_one_person_loosen_the_rule_of_a_team_that_has_h
 
 def test_an_invited_account_that_could_never_approve_leaves_the_choice_to_the_one_user(attached) -> None:
     assert attached.boss
-    invited(attached.people["ada"], "noor", None)
+    invited(attached.people["ada"], "noor", None, role="auditor")
+    invite(attached.people["ada"], None)  # for an operator, who has not accepted it
     add_person("vic", None, role="viewer")
     attached.loosen("receipt", "one")
     assert attached.rule("receipt") == "one"

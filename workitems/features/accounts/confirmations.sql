@@ -27,6 +27,22 @@ BEGIN
                AND (fencewatch.in_force(m.ends_at) OR m.from_group IS NOT NULL));   -- a sign-in renews it
 END $$;
 
+-- The users who could have invited or reset an account in another's name: they had invited or reset the author of one
+-- of its open ties, who was still unconfirmed at that time. Confirming the author later says nothing about that time.
+CREATE OR REPLACE FUNCTION fencewatch.hidden_authors(of_user bigint) RETURNS SETOF bigint
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    WITH RECURSIVE reached (author, tie_id, is_hidden) AS (
+        SELECT t.by_user, t.tie_id, false FROM fencewatch.open_ties(of_user) t WHERE t.kind <> 'confirmed'
+         UNION
+        SELECT t.by_user, t.tie_id, true
+          FROM reached r
+          JOIN fencewatch.account_tie t ON t.user_id = r.author AND t.tie_id < r.tie_id AND NOT t.is_legacy
+         WHERE NOT EXISTS (SELECT FROM fencewatch.account_tie c
+                            WHERE c.user_id = t.user_id AND c.tie_id BETWEEN t.tie_id AND r.tie_id
+                              AND c.kind IN ('confirmed', 'separated')))
+    SELECT r.author FROM reached r WHERE r.is_hidden
+$$;
+
 -- The reason why a user may not confirm an account, or null. A confirmer must be a second approver to everybody who
 -- could hold the account: its inviter and resetters or, for a further confirmation, its first confirmer.
 CREATE OR REPLACE FUNCTION fencewatch.confirmation_refusal(person bigint, of_user bigint) RETURNS text
@@ -39,6 +55,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                   OR EXISTS (SELECT FROM fencewatch.open_ties(of_user) t
                               WHERE (t.kind, t.by_user) <> ('confirmed', person)   -- repeating it changes nothing
                                 AND fencewatch.same_person(person, t.by_user))
+                  OR EXISTS (SELECT FROM fencewatch.hidden_authors(of_user) a WHERE fencewatch.are_tied(person, a))
              THEN 'not_independent' END)
 $$;
 

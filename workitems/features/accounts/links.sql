@@ -29,10 +29,12 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- True if a link can be used now. A failover or restore voids all links, since it may have undone a use or revocation.
+-- A link also ends when its maker's account may have changed hands, or the former holder could still act in its name.
 CREATE OR REPLACE FUNCTION fencewatch.link_works(l fencewatch.one_time_link) RETURNS boolean
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(l.expires_at > clock_timestamp() AND l.timeline = ANY (fencewatch.safe_timelines())
                     AND (l.kind = 'sign_in' OR fencewatch.suspension() IS NULL)
+                    AND NOT fencewatch.may_have_changed_hands(l.made_by, l.created_at)
                     AND fencewatch.link_refusal(l) IS NULL, false)
 $$;
 

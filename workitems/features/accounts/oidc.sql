@@ -244,7 +244,8 @@ BEGIN
     ELSIF person IS NULL THEN
         needs_invitation := NOT EXISTS (SELECT FROM fencewatch.rights_of_groups(claimed) r WHERE r.role IS NOT NULL);
         IF needs_invitation AND NOT EXISTS (SELECT FROM fencewatch.one_time_link l
-                                             WHERE l.link_id = asked.invitation FOR SHARE) THEN
+                                             WHERE l.link_id = asked.invitation AND fencewatch.link_works(l)
+                                               FOR SHARE) THEN
             fault := 'no_role';
             RETURN;
         END IF;

@@ -22,32 +22,23 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
            OR fencewatch.may_loosen_rules(person)
 $$;
 
--- True if another account has ever been able to approve anything, in any tenant. It goes only by what cannot be taken
--- back: the audit log's record of roles, and the account's first invitation and confirmation. So closing or resetting
--- an account, removing its roles, or changing its name or address, never turns this false again.
+-- True if another account has ever had a role that can approve, in any tenant. An invited account counts at once, also
+-- while it is unconfirmed. The audit log's record of roles cannot be taken back, so closing or resetting an account, or
+-- removing its roles, never turns this false again.
 CREATE OR REPLACE FUNCTION fencewatch.has_had_colleague(person bigint) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    WITH held (user_id, role, at) AS (
-        SELECT m.user_id, m.role, m.created_at FROM fencewatch.membership m
+    WITH held (user_id, role) AS (
+        SELECT m.user_id, m.role FROM fencewatch.membership m
          UNION ALL
-        SELECT (r.named ->> 'user_id')::bigint, r.named ->> 'role', e.at
+        SELECT (r.named ->> 'user_id')::bigint, r.named ->> 'role'
           FROM fencewatch.audit_entry e,
                coalesce(nullif(e.subject -> 'is', 'null'), e.subject -> 'was', e.subject) r (named)
          WHERE e.verb IN ('member_add', 'member_remove') AND e.outcome = 'applied')
     SELECT EXISTS (
-        SELECT FROM (SELECT h.user_id, min(h.at) AS first_role_at
-                       FROM held h
-                      WHERE h.user_id <> person
-                      GROUP BY h.user_id
-                     HAVING bool_or(h.role IN ('operator', 'approver', 'administrator')
-                                    OR h.role IN (SELECT r.role FROM fencewatch.verb_right r
-                                                   WHERE r.verb IN ('redrive', 'approve')))) other
-         -- Until somebody confirms an account that came by an invitation, its inviter may hold it (same_person.sql).
-         WHERE EXISTS (SELECT FROM fencewatch.account_tie t
-                        WHERE t.user_id = other.user_id AND t.kind IN ('confirmed', 'separated'))
-            OR NOT EXISTS (SELECT FROM fencewatch.account_tie t
-                            WHERE t.user_id = other.user_id AND t.kind = 'invitation' AND NOT t.is_legacy
-                              AND t.at <= other.first_role_at + interval '1 second'))
+        SELECT FROM held h
+         WHERE h.user_id <> person
+           AND (h.role IN ('operator', 'approver', 'administrator')
+                OR h.role IN (SELECT r.role FROM fencewatch.verb_right r WHERE r.verb IN ('redrive', 'approve'))))
 $$;
 
 -- The open requests for a looser rule, for a user who sees all tenants. `refusal` is the code that bars that user from
