@@ -65,6 +65,7 @@ _PEOPLE_REFUSALS = {
 }
 # The other refusal codes read well with spaces for underscores.
 _REFUSALS = {
+    "all_changed": "all of its jobs had changed",
     "ask_first": "it must be reconciled first",
     "ceiling_reached": "no attempts are left",
     "check_runs": "a payload check was running",

@@ -7,9 +7,9 @@ from uuid import UUID, uuid4
 
 import pytest
 
-from fencewatch.workitems.db.tenancy import remove_membership
 from fencewatch.workitems.operations.approvals import DECISIONS
 from tests.factories.actions import NEW, audit_entries, check_payload_now
+from tests.factories.administrators import let_end
 from tests.factories.items import add_job_type, guard_off, row
 from tests.factories.people import add_person
 from tests.factories.second_person import decide, ending_of, request_verb
@@ -90,7 +90,7 @@ def test_a_request_of_somebody_who_may_no_longer_ask_can_be_declined(
     items: None, pia: Any, paul: Any, tenants: tuple[str, str], superuser: Any
 ) -> None:
     request = request_verb(pia, "reject", tenants[0])
-    remove_membership(user_id=pia.pk, tenant_id=tenants[0], role="approver")
+    let_end(superuser, pia)
     assert decide(paul, request, "decline").outcome == "applied"
     assert ending_of(superuser, request) == ("declined", paul.pk)
 

@@ -53,4 +53,5 @@ HARMLESS = {
     "constraint outcome_known on audit_entry": "it allows one more outcome, which only a mirror writes",
     "constraint epoch_suspended_because_check on epoch": "it allows one more reason, which only a mirror writes",
     "constraint notice_state_check on notice": "it allows one more state, which only a channel that names it gets",
+    "constraint request_ended_known on second_person_request": "it allows `void`, a status that dashboards show already",
 }

@@ -276,15 +276,39 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT array_agg(i.op_digest) FROM fencewatch.batch_item i WHERE i.batch_id = of_batch
 $$;
 
+-- True if a batch's user could still ask for it, and their account has not changed hands.
+CREATE OR REPLACE FUNCTION fencewatch.still_may_start(b fencewatch.batch) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT ('void' = ANY (b.notes)) IS NOT TRUE
+           AND fencewatch.batch_not_theirs('agree_to_batch', b.batch_id, b.made_by) IS NULL
+           AND NOT fencewatch.may_have_changed_hands(b.made_by, b.made_at)
+$$;
+
+-- The refusal code for agreeing to a batch that would then do nothing, or null. SECURITY DEFINER, as start_fault.
+CREATE OR REPLACE FUNCTION fencewatch.agreement_fault(of_batch uuid) RETURNS text
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+    SELECT CASE WHEN fencewatch.approval_is_revoked(b.batch_id) THEN 'token_revoked'
+                WHEN NOT fencewatch.still_may_start(b) THEN 'requester_may_no_longer'
+                WHEN b.stage = 'asked' AND NOT EXISTS (
+                     SELECT FROM fencewatch.batch_item i
+                      -- As in add_to_batch, each LIMIT makes the planner find one row by its key.
+                      CROSS JOIN LATERAL (SELECT * FROM fencewatch.key_of(i.op_digest) LIMIT 1) k
+                      CROSS JOIN LATERAL (SELECT n.state, n.fence FROM fencewatch.items() n
+                                           WHERE n.tenant_id = k.tenant_id AND n.operation_id = k.operation_id
+                                           LIMIT 1) w
+                      WHERE i.batch_id = b.batch_id AND i.result = 'waiting'
+                        AND (w.state, w.fence) = (i.state, i.fence))
+                THEN 'all_changed' END
+      FROM fencewatch.batch b
+     WHERE b.batch_id = of_batch
+$$;
+
 -- Approve a batch as the second user, for exactly the items that this user saw.
 CREATE OR REPLACE FUNCTION fencewatch.agree_to_batch(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     press.because := coalesce(fencewatch.second_person_fault(press.other, press.person, 'own_request'),
-                              CASE WHEN fencewatch.approval_is_revoked(press.batch) THEN 'token_revoked' END,
-                              (SELECT 'requester_may_no_longer' FROM fencewatch.batch b
-                                WHERE b.batch_id = press.batch
-                                  AND fencewatch.may_have_changed_hands(b.made_by, b.made_at)));
+                              fencewatch.agreement_fault(press.batch));
     UPDATE fencewatch.batch b
        SET stage = 'running',
            agreed_by = press.person,
@@ -383,6 +407,7 @@ CREATE POLICY by_context ON batch_item FOR SELECT TO fencewatch_web
            OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
 GRANT SELECT, UPDATE ON batch TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION
-    fencewatch.with_batch, fencewatch.batch_not_theirs, fencewatch.start_fault, fencewatch.items_of_batch
+    fencewatch.with_batch, fencewatch.batch_not_theirs, fencewatch.start_fault, fencewatch.items_of_batch,
+    fencewatch.agreement_fault
     TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.open_batch, fencewatch.add_to_batch, fencewatch.examine_batch TO fencewatch_web;

@@ -51,12 +51,12 @@ BEGIN
                     WHEN fault IS NOT NULL THEN fault
                     WHEN found_row.withdrawn_at IS NOT NULL THEN 'withdrawn'
                     WHEN found_row.confirmed_at IS NOT NULL THEN 'confirmed_already'
-                    WHEN found_row.expires_at <= clock_timestamp() THEN 'expired'
                     WHEN fencewatch.same_person(found_row.proposed_by, person)
                     THEN fencewatch.second_person_fault(found_row.proposed_by, person, 'same_person')
                     WHEN NOT fencewatch.is_entitled(found_row.proposed_by, 'propose_lossless', NULL)
                          OR fencewatch.may_have_changed_hands(found_row.proposed_by, found_row.proposed_at)
-                    THEN 'proposer_may_no_longer' END;
+                    THEN 'proposer_may_no_longer'
+                    WHEN found_row.expires_at <= clock_timestamp() THEN 'expired' END;
     outcome := CASE WHEN because IS NULL THEN 'applied'
                     WHEN because IN ('withdrawn', 'confirmed_already') THEN 'changed'
                     ELSE 'refused' END;

@@ -52,8 +52,9 @@ _BECAUSE = {
     "no_such_request": "There is no such request, or you may not see it.",
     "decided_already": "Another person decided first, or the request has ended because its item changed.",
     "request_expired": "The request expired. Send a new one if it is still needed.",
-    "requester_may_no_longer": "The user who sent the request no longer has the permission, their token was revoked,"
-    " or their account was reset or unconfirmed. Send a new request if it is still needed.",
+    "requester_may_no_longer": "The user who sent the request has lost the permission, their token was revoked,"
+    " or their account was closed, reset or unconfirmed. Send a new request if it is still needed.",
+    "all_changed": "Every job of this batch has changed since it was requested, so nothing would run. Cancel it.",
     "token_revoked": "This batch needs two users, and one of them decided with a token that is now revoked. Cancel it,"
     " and make a new one.",
     **ONE_PERSON,

@@ -133,8 +133,20 @@ BEGIN
     RETURN CASE WHEN why IN ('same_account', 'same_email') THEN own ELSE why END;
 END $$;
 
--- True if the account was reset since then, or was unconfirmed then and has been confirmed. A confirmation says nothing
--- of who held the account before, so what it requested at that time is approved by nobody.
+-- True if the account is closed, or has been at any time since then.
+CREATE OR REPLACE FUNCTION fencewatch.was_closed_since(person bigint, since timestamptz) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
+SET plan_cache_mode = force_generic_plan AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM fencewatch.auth_user u WHERE u.id = person AND NOT u.is_active)
+        OR EXISTS (SELECT FROM fencewatch.audit_entry e
+                    -- Only the index by verb serves this form. The one by time would read each entry since then.
+                    WHERE (e.verb, e.at) >= ('account_deactivate', since) AND e.verb = 'account_deactivate'
+                      AND e.outcome = 'applied' AND e.subject ->> 'user_id' = person::text);
+END $$;
+
+-- True if the account was closed or reset since then, or was unconfirmed then and has been confirmed. A confirmation
+-- says nothing of who held the account before, so what it requested at that time is approved by nobody.
 CREATE OR REPLACE FUNCTION fencewatch.may_have_changed_hands(person bigint, since timestamptz) RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -142,7 +154,8 @@ BEGIN
                     WHERE t.user_id = person AND t.kind NOT IN ('confirmed', 'separated') AND NOT t.is_legacy
                       AND since < (SELECT coalesce(min(c.at), t.at) FROM fencewatch.account_tie c
                                     WHERE c.user_id = person AND c.tie_id > t.tie_id
-                                      AND c.kind IN ('confirmed', 'separated')));
+                                      AND c.kind IN ('confirmed', 'separated')))
+        OR fencewatch.was_closed_since(person, since);
 END $$;
 
 -- True if something points from one of these accounts to the other. Being unconfirmed is not enough, or every reviewer

@@ -292,7 +292,8 @@ END $$;
 CREATE OR REPLACE FUNCTION fencewatch.decision_refusal(r fencewatch.second_person_request, press fencewatch.press)
 RETURNS text
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT CASE WHEN r.ended_at IS NOT NULL THEN 'decided_already'
+    SELECT CASE WHEN press.verb = 'agree' AND r.ended_as = 'void' THEN 'requester_may_no_longer'
+                WHEN r.ended_at IS NOT NULL THEN 'decided_already'
                 WHEN r.expires_at <= clock_timestamp() THEN 'request_expired'
                 WHEN press.verb = 'withdraw' THEN CASE WHEN r.requested_by <> press.person THEN 'not_your_request' END
                 WHEN fencewatch.same_person(r.requested_by, press.person)

@@ -132,6 +132,7 @@ ENTRIES: Mapping[str, str] = {
     "token_add": "Personal token created",
     "token_revoke": "Personal token revoked",
     "tokens_end": "All personal tokens ended",
+    "request_void": "Request ended by loss of access",
     # programs
     "worker_allow": "Worker access granted",
     "worker_withdraw": "Worker access removed",

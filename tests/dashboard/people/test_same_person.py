@@ -28,6 +28,7 @@ from tests.factories.links import (
     use,
     user_command,
     why,
+    works,
 )
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, signed_in
@@ -154,6 +155,16 @@ def test_a_chain_of_invitations_confirms_nobody(ada: Any, iris: Any) -> None:
     assert [confirm(iris, ben), confirm(iris, cyd), confirm(ben, cyd)] == [303, 403, 403]
     assert confirm(ada, cyd) == 403, "ada may have held ben when he invited cyd"
     assert confirm(ada, invited(ben, "dan")) == 303
+
+
+def test_a_link_ends_when_its_makers_account_may_have_changed_hands(ada: Any, iris: Any) -> None:
+    ben = invited(ada, "ben", None, role="administrator")
+    early = invite(ben)  # ada may hold ben's account
+    assert (works(early), confirm(iris, ben), works(early)) == (True, 303, False)
+    late = invite(ben)
+    assert works(late)
+    reset_password(ada, ben)
+    assert not works(late)
 
 
 def test_an_unconfirmed_auditor_confirms_nobody(ada: Any) -> None:

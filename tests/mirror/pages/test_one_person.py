@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from typing import Any
-from uuid import uuid4
 
 import pytest
 from django.contrib.auth import get_user_model
@@ -80,7 +79,7 @@ class Office:
                 batches.decide_by_token(new_token(approver), "agree_to_batch", batch),
             )
             assert {answer.outcome for answer in answers} == {"refused"}, (asker, approver)
-        assert second_person.decide(asker, request, "withdraw", token=uuid4()).outcome == "applied"
+        assert second_person.decide(asker, request, "withdraw").outcome == "applied"
 
 
 @pytest.fixture
@@ -156,21 +155,22 @@ def keeps_invitations_made_as_the_colleague(office: Office) -> None:
             office.held.append(get_user_model().objects.get(username=f"late{number}"))
 
 
+FURTHER_CASES = (
+    closes_the_unconfirmed_invitee,
+    uses_a_chain_of_invitations,
+    resets_the_password,
+    resets_the_second_factor_and_the_password,
+    closes_resets_and_reopens,
+    takes_the_roles_away,
+    lets_the_roles_expire,
+    closes_every_account_but_a_new_one,
+    invites_as_the_colleague_and_hands_the_account_back,
+    keeps_invitations_made_as_the_colleague,
+)
+
+
 @pytest.mark.parametrize(
-    "steps",
-    [
-        leaves_the_invitee_unconfirmed,
-        closes_the_unconfirmed_invitee,
-        uses_a_chain_of_invitations,
-        resets_the_password,
-        resets_the_second_factor_and_the_password,
-        closes_resets_and_reopens,
-        takes_the_roles_away,
-        lets_the_roles_expire,
-        closes_every_account_but_a_new_one,
-        invites_as_the_colleague_and_hands_the_account_back,
-        keeps_invitations_made_as_the_colleague,
-    ],
+    "steps", [leaves_the_invitee_unconfirmed, *(pytest.param(one, marks=pytest.mark.extended) for one in FURTHER_CASES)]
 )
 def test_one_administrator_neither_approves_their_own_request_nor_loosens_the_rule(
     office: Office, steps: Callable[[Office], None]

@@ -184,7 +184,7 @@ BEGIN
     because := CASE WHEN e.erasure_id IS NULL OR NOT fencewatch.context_sees(e.tenant_digest) THEN 'no_such_erasure'
                     WHEN fencewatch.same_person(e.made_by, fencewatch.context_user())
                     THEN fencewatch.second_person_fault(e.made_by, fencewatch.context_user(), 'same_person')
-                    WHEN NOT fencewatch.is_entitled(e.made_by, 'erase', e.tenant_digest)
+                    WHEN e.still_there ? 'lapsed' OR NOT fencewatch.is_entitled(e.made_by, 'erase', e.tenant_digest)
                          OR fencewatch.erasure_is_revoked(e)
                          OR fencewatch.may_have_changed_hands(e.made_by, e.made_at) THEN 'requester_may_no_longer'
                     ELSE fencewatch.erasure_refusal(e, why) END;
@@ -210,7 +210,7 @@ CREATE OR REPLACE FUNCTION fencewatch.erasures_to_decide() RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT count(*)
       FROM fencewatch.erasure e
-     WHERE e.stage = 'asked'
+     WHERE e.stage = 'asked' AND NOT e.still_there ? 'lapsed'
        AND fencewatch.context_sees(e.tenant_digest)
        AND NOT fencewatch.same_person(e.made_by, fencewatch.context_user())
        AND fencewatch.person_may('erase', e.tenant_digest)

@@ -39,7 +39,7 @@ NOT_ERASED = {
     "held": "operation{s} on legal hold: erase again after it has ended",
 }
 WAITS = {  # by what the keeper notes in `still_there`
-    "lapsed": "It did not start, because its requester had lost the permission, or their token was revoked."
+    "lapsed": "It did not start, because its requester had lost access, or their token was revoked."
     " Cancel it, and request it again.",
     "restore": "The database was restored. Nothing is erased for three days, so that lost legal holds can be placed again.",
     "legal_hold": "A legal hold has stopped this erasure. It goes on when the hold has ended.",
