@@ -165,6 +165,7 @@ FILES = (
     "features/accounts/confirmations.sql",
     "features/accounts/oidc.sql",
     "features/cluster/sharding/permission_expiry.sql",
+    "features/accounts/void_requests.sql",
     "features/cluster/sharding/set_back.sql",
     "features/cluster/sharding/metadata_sync.sql",
     "operations/next_steps.sql",
