@@ -87,7 +87,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND b.due_at > clock_timestamp()
        AND (fencewatch.context_sees_all() OR b.tenants <@ fencewatch.context_tenants())
        AND NOT fencewatch.same_person(b.made_by, fencewatch.context_user())
-       AND NOT fencewatch.may_have_changed_hands(b.made_by, b.made_at)
+       AND fencewatch.still_may_start(b)
        AND NOT fencewatch.approval_is_revoked(b.batch_id)
        AND fencewatch.batch_not_theirs('agree_to_batch', b.batch_id, fencewatch.context_user()) IS NULL
 $$;
