@@ -231,6 +231,19 @@ def test_a_decision_first_looks_whose_accounts_are_closed(add: Add, superuser: A
     assert superuser.execute("SELECT username FROM auth_user WHERE is_active").fetchall() == [(BEN,)]
 
 
+def test_an_account_that_the_project_deactivates_loses_its_requests(add: Add, superuser: Any) -> None:
+    add(ADA)
+    give(ADA)
+    superuser.execute(
+        "INSERT INTO batch (verb, chosen_by, made_by, stage, started_at)"
+        " SELECT 'redrive', '{}', id, 'asked', now() FROM auth_user"
+    )
+    for is_active, stage in ((True, "asked"), (False, "ending"), (True, "ending")):
+        superuser.execute("UPDATE accounts_user SET is_active = %s", [is_active])
+        host_users.refresh()
+        assert superuser.execute("SELECT stage FROM batch").fetchall() == [(stage,)]
+
+
 def test_an_unknown_name_is_checked_with_the_hasher_of_the_others_and_one_at_a_time(add: Add) -> None:
     add(hasher="bcrypt_sha256")
     add(BEN, encoded="!")

@@ -6,9 +6,12 @@ from fencewatch.dashboard.pages.people import access
 from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.features.cluster.sharding import metadata_sync
 from fencewatch.workitems.features.retention import tasks
+from fencewatch.workitems.states import State
 from tests.factories.administrators import LATER, add_administrator, administer, let_end
+from tests.factories.items import add_job_type, make_item
 from tests.factories.links import just_signed_in
 from tests.factories.people import add_person
+from tests.factories.second_person import ending_of, request_verb
 from tests.fixtures.several import Three
 
 
@@ -63,3 +66,20 @@ def test_a_main_that_was_set_back_repeats_lost_end_dates_and_closings(three: Thr
         " FROM auth_user u JOIN membership m ON m.user_id = u.id LEFT JOIN team_member t USING (user_id) ORDER BY u.id"
     )
     assert found.fetchall() == [(True, False, None, None), (False, True, LATER, LATER)]
+
+
+def test_a_sync_ends_the_requests_of_a_closed_account_and_of_no_other(three: Three) -> None:
+    three.add_tenant("tenant-orient", label="Orient", to="east")
+    add_job_type(second_person=["revoke"])
+    ada, ben, east = add_administrator("ada", None), add_person("ben", None), three.superusers["east"]
+    metadata_sync.sync()
+    with shards.on_shard("east"):
+        make_item(State.CLAIMED, "tenant-orient")
+        request = request_verb(ben, "revoke", "tenant-orient")
+    three.superusers["main"].execute("UPDATE auth_user SET email = 'ben@example.com' WHERE id = %s", [ben.pk])
+    metadata_sync.sync()  # which deletes and inserts Ben's row
+    assert ending_of(east, request) == (None, None)
+    for change in ("close", "reopen"):
+        assert administer(ada, change, ben) == "applied"
+        metadata_sync.sync()
+        assert ending_of(east, request) == ("void", None)
