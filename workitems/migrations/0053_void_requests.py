@@ -1,5 +1,3 @@
-from typing import ClassVar
-
 from django.db import migrations
 
 from fencewatch.workitems.migrating import AlterTable
@@ -9,8 +7,8 @@ class Migration(migrations.Migration):
     """A request can end as `void`, because its user has lost access."""
 
     atomic = False
-    dependencies: ClassVar = [("workitems", "0052_job_flow")]
-    operations: ClassVar = [
+    dependencies = [("workitems", "0052_job_flow")]
+    operations = [
         AlterTable(
             "ALTER TABLE fencewatch.second_person_request DROP CONSTRAINT request_ended_known,"
             " ADD CONSTRAINT request_ended_known"
