@@ -77,9 +77,9 @@ class Laravel(_Laravel):
         ),
         Limit(
             write="requeue",
-            what="rerun a batched or unique one",
+            what="rerun one of a cancelled batch, or a unique or debounced one",
             because="it may be dropped, or be done",
-            page_says="may have cancelled its Laravel batch",
+            page_says="Its Laravel batch was cancelled",
             options={"batched": True},
         ),
         Limit(
@@ -126,8 +126,8 @@ class LaravelJobs(_Laravel):
     limits = (
         Limit(
             write="requeue",
-            what="rerun a job after its `retryUntil`",
-            because="it would fail without a run",
+            what="rerun a job after its `retryUntil`, or one of a cancelled batch",
+            because="it may end without a run",
             page_says="Its retryUntil is over",
             state="killed",
             options={"lifetime": 3600},

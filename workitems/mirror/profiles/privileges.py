@@ -1,5 +1,6 @@
 """Works out the GRANT and CREATE POLICY statements that a profile needs, and that the role lacks."""
 
+import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -14,6 +15,8 @@ SELECT DISTINCT p.prosrc FROM pg_trigger g JOIN pg_proc p ON p.oid = g.tgfoid
  WHERE (g.tgrelid = $1::bigint::oid OR g.tgrelid IN (SELECT relid FROM pg_partition_tree($1::bigint::oid)))
    AND g.tgtype & 16 <> 0 AND g.tgenabled IN ('O', 'A') AND NOT p.prosecdef
 """
+# A query in a string runs only if its expression has found that the role may run it. So no scan needs its tables.
+_OPTIONAL_QUERY = re.compile(r"query_to_xml\(format\('[^']*'")
 
 
 class Grants(NamedTuple):
@@ -71,7 +74,7 @@ def _lacks_to_write(source: Reads, table: Table) -> Iterator[tuple[str, list[str
 def _to_read(table: Table) -> Iterator[tuple[str, list[Need]]]:
     yield "table", needs_in(f"FROM {table.name}", "SELECT")
     for name, sql in table.profile.read.items():
-        yield f"read.{name}", needs_in(sql, "SELECT")
+        yield f"read.{name}", needs_in(_OPTIONAL_QUERY.sub("", sql), "SELECT")
     if library := table.profile.library:
         yield "version check", needs_in(library.known, "SELECT")
         yield "notes on the queue", needs_in(" ".join(library.notes), "SELECT")
@@ -88,6 +91,8 @@ def _to_write(source: Reads, table: Table) -> Iterator[tuple[str, list[Need]]]:
             yield f"write.{name}", needs_in(write, "SELECT")
         for statement in statements_of(write):
             yield f"write.{name}", [*needs_of(statement, table.relation), *needs_in(statement.when, "SELECT")]
+    for name, sql in table.profile.read.items():
+        yield f"read.{name}", needs_in(" ".join(_OPTIONAL_QUERY.findall(sql)), "SELECT")
     triggers = "\n".join(code for (code,) in source.read(_TRIGGERS, [table.relation.oid]))
     for command in COMMANDS:
         yield keys, needs_in(triggers, command)

@@ -41,6 +41,9 @@ class Pay implements Contracts\Queue\ShouldQueue
 
     public function handle()
     {
+        if ($this->batch()?->cancelled()) {
+            return;
+        }
         $name = getenv('BY_ID') ? $this->job->getJobId() : $this->job->uuid();
         $request = ['method' => 'POST', 'header' => 'Content-Type: application/json', 'timeout' => 86400];
         $request += ['content' => json_encode((object) $this->order), 'ignore_errors' => true];
@@ -135,7 +138,10 @@ function enqueue(Container $app, array $order, array $options): array
     [$job->tries, $job->lifetime] = [$options['tries'], $options['lifetime'] ?? null];
     $job->chained = empty($options['chained']) ? [] : [serialize(new Pay([]))];
     if (!empty($options['batched'])) {
-        $job->withBatchId($app[Bus\BatchRepository::class]->store(new Bus\PendingBatch($app, collect()))->id);
+        // The job's failure cancels its batch, unless that allows failures.
+        $batch = (new Bus\PendingBatch($app, collect()))->allowFailures($options['allows_failures'] ?? false);
+        $job->withBatchId($app[Bus\BatchRepository::class]->store($batch)->id);
+        $app[Bus\BatchRepository::class]->incrementTotalJobs($job->batchId, 1);
     }
     // In one transaction, so that no worker takes the row before it is read.
     return $app['db']->transaction(function () use ($app, $job, $options) {
