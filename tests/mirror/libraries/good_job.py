@@ -57,8 +57,8 @@ class GoodJob(Adapter):
     limits = (
         Limit(
             write="park",
-            what="take or cancel a job in a batch",
-            because="the batch would report a success",
+            what="take or cancel a job or a callback of a batch",
+            because="the batch would report a success, or never finish",
             page_says="It is in a batch",
             state="killed",
             options={"batch": uuid.uuid4()},

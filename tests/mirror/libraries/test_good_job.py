@@ -1,5 +1,6 @@
 """Tests that apply only to GoodJob: its advisory locks, heartbeats, cleanup, retries, pauses and versions."""
 
+import json
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -7,7 +8,7 @@ import psycopg
 import pytest
 
 from fencewatch.workitems.mirror.table.rows import look_up_query
-from tests.fixtures.processes import wait_until
+from tests.fixtures.processes import WAIT_SECONDS, wait_until
 from tests.mirror.libraries.bank import FAILS
 from tests.mirror.libraries.good_job import GoodJob
 from tests.mirror.libraries.on_call import OnCall
@@ -196,3 +197,27 @@ def test_a_pause_of_a_queue_a_class_or_a_label_holds_a_job_back_but_allows_its_r
         queue.pause(**pause)
         claimable.append(queue.row(attached, job).is_claimable)
     assert claimable == [False, False, False, True]
+
+
+@pytest.mark.every_commit
+def test_a_rerun_and_run_now_wake_the_workers_of_the_jobs_queue(queue: GoodJob, attach) -> None:
+    queue.work_off(dead := queue.enqueue(FAILS), retrying := queue.enqueue(FAILS, retries=True))
+    wait_for_no_locks(queue)
+    queue.team.run(f"UPDATE good_jobs SET queue_name = 'mail' WHERE id = '{retrying}'")
+    attached = attach(profile=queue.profile)
+    with psycopg.connect(queue.url, autocommit=True) as worker:
+        worker.execute("LISTEN good_job")
+        attached.redrive(dead)
+        attached.act(retrying, "run_now")
+        queue.team.run("NOTIFY good_job, '{}'")
+        heard = [json.loads(one.payload) for one in worker.notifies(timeout=WAIT_SECONDS, stop_after=3)]
+    assert heard == [{"queue_name": "default"}, {"queue_name": "mail"}, {}]
+
+
+@pytest.mark.every_commit
+def test_the_callback_job_of_a_batch_cannot_be_cancelled(queue: GoodJob, attach) -> None:
+    jobs = {name: queue.enqueue(later=True) for name in ("callback", "plain")}
+    queue.team.run(f"UPDATE good_jobs SET batch_callback_id = gen_random_uuid() WHERE id = '{jobs['callback']}'")
+    attached = attach(profile=queue.profile)
+    assert OnCall(attached, jobs, version=queue.version_of, in_batches=False).do("cancel") == {"plain"}
+    assert "It is the callback of a batch" in attached.text(attached.page(jobs["callback"]))
