@@ -16,6 +16,25 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
       FROM CAST('other error|time.?out|timed|expire|lost|stall|stuck|stale|abort|kill|lease|orphan' AS text) unclear
 $$;
 
+-- True if a dead row does not show that its earlier attempts have ended: its queue may have retried it while one still
+-- ran, and no scan need have seen that. A team's own profile that does not say otherwise doubts each earlier attempt.
+CREATE OR REPLACE FUNCTION fencewatch.may_have_lost_attempt(w fencewatch.work_item) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM fencewatch.mirrored_row m, fencewatch.attachment a
+                    WHERE m.item_id = w.item_id AND m.row_state = 'dead'
+                      AND coalesce((m.facts -> 'may_have_lost_attempt')::boolean,
+                                   w.attempts > 1 AND NOT a.names ? 'library'))
+$$;
+
+-- The same for pages. It is null for an item that the user may not see.
+CREATE OR REPLACE FUNCTION fencewatch.doubts_earlier_attempts(of_item bytea) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT fencewatch.may_have_lost_attempt(w)
+      FROM fencewatch.work_item w
+     WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
+       AND fencewatch.context_sees(w.tenant_digest)
+$$;
+
 -- True if a worker that had this item may still run. That is so if a claim was lost, unless a user has confirmed the
 -- exit since. A claim is lost if a user or the queue took the row from it, or if it stalled and another one followed.
 CREATE OR REPLACE FUNCTION fencewatch.may_have_live_worker(w fencewatch.work_item) RETURNS boolean
@@ -31,7 +50,8 @@ BEGIN
                                      LIMIT 1), w.outcome_code);
     END IF;
     RETURN (SELECT coalesce(h.lost > h.exited, h.lost IS NOT NULL)
-                   OR (h.exited > h.ran) IS NOT TRUE AND NOT fencewatch.has_reported_error(w)
+                   OR (h.exited > h.ran) IS NOT TRUE
+                      AND (NOT fencewatch.has_reported_error(w) OR fencewatch.may_have_lost_attempt(w))
               FROM (SELECT max(e.event_id) FILTER (WHERE e.verb = 'confirm_exit') AS exited,
                            coalesce(max(e.event_id) FILTER (WHERE e.state_before IS DISTINCT FROM 'unknown'
                                                                OR e.attempts > e.attempts_before), 0) AS ran,
@@ -94,4 +114,4 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
 $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.end_lease TO fencewatch_actions;
-GRANT EXECUTE ON FUNCTION fencewatch.awaiting_exit TO fencewatch_web;
+GRANT EXECUTE ON FUNCTION fencewatch.awaiting_exit, fencewatch.doubts_earlier_attempts TO fencewatch_web;

@@ -25,7 +25,7 @@ def may_be_missing(request: HttpRequest) -> bool:
 
 def is_asked_for_item(request: Any, item: Item) -> bool:
     """Return whether the item's redrive needs the confirmation. Call this inside `operator_context`."""
-    is_unconfirmed = item.was_taken and item.cautions.may_have_live_worker
+    is_unconfirmed = (item.was_taken or item.may_have_lost_attempt) and item.cautions.may_have_live_worker
     return is_unconfirmed and not item.facts.is_safe_to_repeat and _has_profile(request)
 
 

@@ -261,6 +261,21 @@ def test_a_unique_key_counts_only_for_the_job_that_holds_it(queue: Laravel, atta
     assert {name for (name,) in queue.team.run(f"SELECT queue FROM jobs t WHERE ({is_kept}) <> ''")} == unique.keys()
 
 
+def test_only_a_job_that_had_the_tries_and_the_time_may_have_lost_an_attempt(queue: Laravel, attach) -> None:
+    now = int(queue.now())
+    payloads = {
+        "one try": payload_of(maxTries=1, createdAt=now - 3600),
+        "failed at once": payload_of(maxTries=3, createdAt=now),
+        "the worker's tries": payload_of(maxTries=None, createdAt=now - 3600),
+        "tries until a time": payload_of(maxTries=1, retryUntil=now),
+    }
+    for name, payload in payloads.items():
+        queue.team.superuser.execute(_FAILED, [name, payload])
+    queue.team.run(f"UPDATE failed_jobs SET failed_at = to_timestamp({now}) AT TIME ZONE 'UTC'")
+    attached = attach(profile=queue.profile)
+    assert [queue.row(attached, name).may_have_lost_attempt for name in payloads] == [False, False, True, True]
+
+
 def test_queue_retry_is_advised_only_if_it_runs_the_job(queue: Laravel, attach) -> None:
     payloads = {
         "debounced": payload_of(properties='s:13:"debounceOwner";s:3:"abc";'),

@@ -1,15 +1,18 @@
 """Tests that apply only to pg-boss: its retry, queue policies, flows and maintenance."""
 
+import hashlib
 import re
 from collections.abc import Iterator
 from pathlib import Path
 
+import psycopg
 import pytest
 
 from fencewatch.workitems.features.readiness.doctor.mirror import attached_table
 from fencewatch.workitems.mirror.table.connection import parse_url
 from fencewatch.workitems.mirror.writing.access_check import KeeperCheck
 from fencewatch.workitems.text.access_faults import REASONS
+from tests.fixtures.processes import WAIT_SECONDS
 from tests.mirror.libraries.bank import FAILS
 from tests.mirror.libraries.pg_boss import PgBossByHand as PgBoss
 from tests.mirror.starting import start
@@ -200,3 +203,14 @@ def test_an_unknown_schema_is_named_everywhere_and_no_privilege_is_blamed(queue:
     health = attached.ada.get("/health/").text
     assert REASONS["unknown_schema"].cause in health
     assert not re.search("(?i)privilege|GRANT", " ".join((*said, attached.text(), doctor, health)))
+
+
+def test_a_rerun_notifies_the_workers_as_retry_does_if_its_queue_asks_for_that(queue: PgBoss, attach) -> None:
+    queue.call("createQueue", "prompt", {"notify": True})
+    quiet, job, twin = queue.failed(), queue.failed("prompt"), queue.failed("prompt")
+    attached = attach(profile=queue.profile)
+    with psycopg.connect(queue.url, autocommit=True) as worker:
+        worker.execute(f"LISTEN pgboss_{hashlib.sha224(b'pgboss').hexdigest()[:24]}")
+        attached.redrive(quiet, job)
+        queue.call("retry", "prompt", twin)
+        assert [one.payload for one in worker.notifies(timeout=WAIT_SECONDS, stop_after=2)] == ["prompt", "prompt"]

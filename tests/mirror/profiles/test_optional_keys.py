@@ -52,6 +52,7 @@ OPTIONAL = {
     "read.lease_owner": "worker",
     "read.outcome_code": "code",
     "read.error": "last_error",
+    "read.may_have_lost_attempt": "attempts > 2",
     "read.invalid_payload": "code = 'invalid'",
     "write.park": "status = 'failed', fence = fence + 1, worker = NULL, locked_until = NULL, changed_at = now()",
     "write.requeue": "status = 'queued', max_attempts = attempts + 1, changed_at = now()",

@@ -145,6 +145,8 @@ def _facts(table: Table, row: Row) -> dict[str, Any]:
         "marks": {key: _mark(getattr(row, name)) for name, key in keys.items()},
         "claim_marks": [keys[name] for name in of_claims],
     }
+    if row.may_have_lost_attempt is not None:
+        facts["may_have_lost_attempt"] = row.may_have_lost_attempt
     if row.why_not or row.may_get_reason:  # with this key, the reasons are read again each minute
         facts["why_not"] = row.why_not
     if row.rerun_command and row.state == DEAD and ("requeue" in row.why_not or "requeue" not in profile.write):

@@ -17,7 +17,7 @@ WHY_NOT = {name: f"why_not_{name}" for name in WRITE}
 """For each write, the key of `[read]` that gives the reason why it is unsafe for a row."""
 READ = {
     **COLUMNS,
-    **dict.fromkeys(("claimable", "unfinished", "invalid_payload"), CONDITION),
+    **dict.fromkeys(("claimable", "unfinished", "invalid_payload", "may_have_lost_attempt"), CONDITION),
     **dict.fromkeys(("due_at", "failing_since"), TIME),
     **dict.fromkeys(("claim", "error", "payload", "rerun_command", *WHY_NOT.values()), TEXT),
 }

@@ -42,6 +42,7 @@ class Row(NamedTuple):
     job_type: str | None
     own_state: str | None
     is_claimable: bool
+    may_have_lost_attempt: bool | None  # of a dead row: its queue may have retried it while an earlier attempt ran
     claim: int | None  # a hash
     error: int | None  # likewise
     error_excerpt: bytes | None  # of `error`, or else of the uncut `outcome_code`. Only its kind is stored

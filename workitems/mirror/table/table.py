@@ -15,7 +15,7 @@ from fencewatch.workitems.mirror.table.connection import CannotWatch, Reads
 from fencewatch.workitems.mirror.table.grants import Lack, lacks_of
 from fencewatch.workitems.mirror.table.mapping import Mapped
 from fencewatch.workitems.mirror.table.names import COLUMNS, NUMBER, TIME, Names
-from fencewatch.workitems.mirror.table.profile import READ, ROW_STATES, WHY_NOT, Description, Mistake, Profile
+from fencewatch.workitems.mirror.table.profile import DEAD, READ, ROW_STATES, WHY_NOT, Description, Mistake, Profile
 from fencewatch.workitems.mirror.table.statements import Statement, set_lists_of, statements_of
 
 ONLY_TENANT = "main"  # the tenant id used for a table without tenants
@@ -191,6 +191,7 @@ class Table:
             "own_state": f"{column[1]}::text" if column else state,
             "xid": "NULL::bigint" if self.is_view else "t.xmin::text::bigint",
             "is_claimable": f"(({read['claimable']}) IS TRUE)",
+            "may_have_lost_attempt": self._may_have_lost_attempt,
             "claim": f"hashtextextended({self._text('claim')}, 0)",
             "error": f"hashtextextended({self._text('error')}, 0)",
             "error_excerpt": _EXCERPT.format(self._text("error" if "error" in read else "outcome_code")),
@@ -223,6 +224,13 @@ class Table:
         if later.items() <= read.items():
             return None
         return replace(self, profile=replace(self.profile, read={**read, **later})).values
+
+    @property
+    def _may_have_lost_attempt(self) -> str:
+        """The SQL of that key for a dead row. It is NULL for any other row, and if the profile lacks the key."""
+        if (condition := self.profile.read.get("may_have_lost_attempt")) is None:
+            return "NULL::boolean"
+        return f"CASE WHEN ({self.profile.read['state']})::text = '{DEAD}' THEN ({condition}) IS TRUE END"
 
     @property
     def _may_get_reason(self) -> str:

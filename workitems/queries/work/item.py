@@ -92,6 +92,7 @@ class Item(Row):
     place: QueuePlace | None = None  # of a due item that Fencewatch's own workers run
     revision: int | None = None  # of a mirrored item: it rises when others move the row, even if the fence stays
     shares_identity: bool = False  # of a mirrored item: another row has or had its operation id
+    may_have_lost_attempt: bool = False  # of a mirrored item: its queue may have retried it while an attempt still ran
     was_taken: bool  # a user took it from its worker, and it has been unknown since
     is_rejected: bool  # it is unknown, and only its producer team's approval lets it run again
     is_settled_here: bool  # of a mirrored item: it has succeeded, but its row is still parked
@@ -326,9 +327,12 @@ def _is_row_parked(digest: bytes) -> bool:
 
 
 def _of_mirrored_row(digest: bytes) -> dict[str, Any]:
-    asked = "SELECT fencewatch.revision_of(%(item)s), fencewatch.shares_identity(%(item)s) IS TRUE"
-    ((revision, shares_identity),) = fetch_all(asked, {"item": digest}, using=DASHBOARD)
-    return {"revision": revision, "shares_identity": shares_identity}
+    asked = (
+        "SELECT fencewatch.revision_of(%(item)s), fencewatch.shares_identity(%(item)s) IS TRUE,"
+        " fencewatch.doubts_earlier_attempts(%(item)s) IS TRUE"
+    )
+    (values,) = fetch_all(asked, {"item": digest}, using=DASHBOARD)
+    return dict(zip(("revision", "shares_identity", "may_have_lost_attempt"), values, strict=True))
 
 
 def _relevant_late_outcome(late: Event | None, row: Row, events: Sequence[Event]) -> Event | None:
