@@ -266,7 +266,7 @@ def test_only_a_job_that_had_the_tries_and_the_time_may_have_lost_an_attempt(que
     payloads = {
         "one try": payload_of(maxTries=1, createdAt=now - 3600),
         "failed at once": payload_of(maxTries=3, createdAt=now),
-        "the worker's tries": payload_of(maxTries=None, createdAt=now - 3600),
+        "tries of the worker": payload_of(maxTries=None, createdAt=now - 3600),
         "tries until a time": payload_of(maxTries=1, retryUntil=now),
     }
     for name, payload in payloads.items():
