@@ -26,13 +26,12 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                                    w.attempts > 1 AND NOT a.names ? 'library'))
 $$;
 
--- The same for pages. It is null for an item that the user may not see.
-CREATE OR REPLACE FUNCTION fencewatch.doubts_earlier_attempts(of_item bytea) RETURNS boolean
+-- Those of these items that the user may see, and that may have lost an attempt.
+CREATE OR REPLACE FUNCTION fencewatch.with_lost_attempts(of_items bytea[]) RETURNS SETOF bytea
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT fencewatch.may_have_lost_attempt(w)
+    SELECT w.op_digest
       FROM fencewatch.work_item w
-     WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
-       AND fencewatch.context_sees(w.tenant_digest)
+     WHERE w.ctid = ANY ((SELECT fencewatch.places_of(of_items))::tid[]) AND fencewatch.may_have_lost_attempt(w)
 $$;
 
 -- True if a worker that had this item may still run. That is so if a claim was lost, unless a user has confirmed the
@@ -114,4 +113,4 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
 $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.end_lease TO fencewatch_actions;
-GRANT EXECUTE ON FUNCTION fencewatch.awaiting_exit, fencewatch.doubts_earlier_attempts TO fencewatch_web;
+GRANT EXECUTE ON FUNCTION fencewatch.awaiting_exit, fencewatch.with_lost_attempts TO fencewatch_web;

@@ -28,7 +28,9 @@ STAYS = "its row stays as it is"
 
 def test_redriving_a_revoked_row_needs_confirmation_that_its_worker_has_exited(team: Team, attach) -> None:
     profile = MAILS.profile.replace("[write]", 'fence = "attempts"\n[write]')
-    attached = MAILS.attached(team, attach, profile=profile)
+    attached = MAILS.attached(team, attach, profile=profile, scans=False)
+    team.run("UPDATE mails SET attempts = 1 WHERE id = 4")  # an earlier attempt would need the confirmation too
+    attached.scan()
     for declared in LATE_WRITES:
         attached.map(profile=profile, late_writes=declared)
         text = attached.text(attached.page("3"))

@@ -278,13 +278,15 @@ def digests_left(batch_id: UUID, *, step: int) -> Iterator[list[bytes]]:
 
 def has_taken_items(batch: Batch) -> bool:
     """Return whether one of the batch's items may have been taken from a live worker, and a repeat may do harm."""
-    statement = (
-        "SELECT EXISTS (SELECT FROM fencewatch.batch_item i WHERE i.batch_id = %s"
-        " AND (fencewatch.doubts_earlier_attempts(i.op_digest) OR EXISTS (SELECT FROM fencewatch.work_event e"
-        " WHERE e.item_id = i.item_id AND (e.verb = 'revoke' OR e.outcome_code = ANY (%s::text[]))))"
-        " AND i.job_type NOT IN (SELECT j.name FROM fencewatch.job_type j WHERE j.target = 'E' UNION ALL"
-        " SELECT r.key FROM jsonb_each_text(fencewatch.rules_in_force(NULL)) r WHERE r.value = 'harmless'))"
-    )
+    statement = """
+        WITH harmful AS (
+            SELECT i.item_id, i.op_digest FROM fencewatch.batch_item i
+             WHERE i.batch_id = %s AND i.job_type NOT IN (
+                 SELECT j.name FROM fencewatch.job_type j WHERE j.target = 'E' UNION ALL
+                 SELECT r.key FROM jsonb_each_text(fencewatch.rules_in_force(NULL)) r WHERE r.value = 'harmless'))
+        SELECT EXISTS (SELECT FROM harmful JOIN fencewatch.work_event e USING (item_id)
+                        WHERE e.verb = 'revoke' OR e.outcome_code = ANY (%s::text[]))
+               OR EXISTS (SELECT FROM fencewatch.with_lost_attempts(ARRAY(SELECT op_digest FROM harmful)))"""
     return may_have_live_worker(batch) and bool(
         fetch_value(statement, [batch.batch_id, list(TAKEN_BY_QUEUE)], using=DASHBOARD)
     )

@@ -329,7 +329,7 @@ def _is_row_parked(digest: bytes) -> bool:
 def _of_mirrored_row(digest: bytes) -> dict[str, Any]:
     asked = (
         "SELECT fencewatch.revision_of(%(item)s), fencewatch.shares_identity(%(item)s) IS TRUE,"
-        " fencewatch.doubts_earlier_attempts(%(item)s) IS TRUE"
+        " EXISTS (SELECT FROM fencewatch.with_lost_attempts(ARRAY[%(item)s::bytea]))"
     )
     (values,) = fetch_all(asked, {"item": digest}, using=DASHBOARD)
     return dict(zip(("revision", "shares_identity", "may_have_lost_attempt"), values, strict=True))
