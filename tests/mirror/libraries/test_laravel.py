@@ -124,6 +124,23 @@ def test_a_failed_job_is_not_redriven_while_its_uuid_is_in_the_queue(queue: Lara
     assert [queue.team.run(f"TABLE {table}").rowcount for table in ("jobs", "failed_jobs")] == [1, 1]
 
 
+@pytest.mark.every_commit
+def test_following_the_advice_for_a_job_past_its_retry_until_runs_it_without_an_alarm(queue: Laravel, attach) -> None:
+    queue.work_off(job := queue.enqueue(FAILS, lifetime=3600))
+    queue.let_pass("2 hours")
+    attached = attach(profile=queue.profile)
+    attached.let_settle()
+    assert "queue:retry" not in attached.text(attached.page(job)), "the command comes after the decision"
+    attached.deny(job)
+    assert 'next-action" name="act" id="act-run_elsewhere"' in attached.ada.get(attached.page(job)).text
+    attached.act(job, "run_elsewhere", worker_exited="yes")
+    assert "Run php artisan queue:retry <uuid> now" in attached.text(attached.page(job))
+    queue.call("retry", job)
+    queue.work_off(job)
+    attached.scan()
+    assert (queue.bank.payments, attached.items(), attached.alarms()) == ([job], {job: "gone"}, {})
+
+
 def test_a_payload_with_spaces_in_its_json_is_read_alike(queue: Laravel, attach) -> None:
     payload = '{"displayName": "Refund", "retryUntil": 1700000000}'
     queue.team.run(f"INSERT INTO failed_jobs VALUES (1, 'a', 'database', 'default', '{payload}', 'Error: no')")
@@ -287,7 +304,7 @@ def test_queue_retry_is_advised_only_if_it_runs_the_job(queue: Laravel, attach) 
     queue.team.run("UPDATE failed_jobs SET connection = 'redis'")
     attached = attach(profile=queue.profile)
     reasons = {name: queue.row(attached, name).why_not["requeue"] for name in payloads}
-    assert {name for name in reasons if "queue:retry" in reasons[name]} == {"computed time"}
+    assert {name for name in reasons if reasons[name].endswith("run it elsewhere.")} == {"computed time"}
     assert {name for name in reasons if "anew" in reasons[name]} == {"debounced", "fixed time"}
 
 

@@ -9,7 +9,6 @@ from django.core.management import call_command
 
 from fencewatch.dashboard.services import actions
 from fencewatch.workitems.features.foreign import runner
-from fencewatch.workitems.mirror.profiles.profile_file import read_profile
 from tests.factories import batches
 from tests.factories.api_client import api_of, problem
 from tests.factories.people import add_person
@@ -19,7 +18,7 @@ from tests.mirror.attached import WHY
 from tests.mirror.refunds import Keeper, add
 
 pytestmark = pytest.mark.system
-COMMAND = "bin/retry-job"
+COMMAND = "bin/retry-job <id>"
 PROFILE = f"""
 table = "work_item"
 key = ["tenant_id", "operation_id"]
@@ -31,8 +30,9 @@ lease_expires_at = "lease_expires_at"
 updated_at = "updated_at"
 tenant_id = "tenant_id"
 operation_id = "operation_id"
-why_not_requeue = "CASE WHEN operation_id ~ 'signed|doomed' THEN 'It is signed.' END"
-rerun_command = "CASE WHEN operation_id !~ 'doomed' THEN '{COMMAND}' END"
+why_not_requeue = '''
+CASE WHEN operation_id ~ 'signed' THEN 'It is signed. Run it elsewhere.' WHEN operation_id = 'doomed' THEN 'No.' END'''
+rerun_command = "'{COMMAND}'"
 [write]
 park = "state = 'unknown', lease_owner = NULL, lease_expires_at = NULL"
 requeue = "state = 'queued'"
@@ -87,7 +87,7 @@ def test_it_needs_a_verdict_and_a_second_approver_and_then_the_row_leaves_withou
     before = team.superuser.execute("SELECT xmin::text FROM work_item").fetchall()
     assert attached.agree().status_code == 303
     assert team.superuser.execute("SELECT xmin::text FROM work_item").fetchall() == before
-    assert f"Run {COMMAND} with its id" in attached.text(attached.page("signed"))
+    assert f"Run {COMMAND} now" in attached.text(attached.page("signed"))
     assert attached.entries("signed")[-1] == ("run_elsewhere", "applied")
 
     delete(attached, "signed", "signed, pruned")
@@ -152,11 +152,3 @@ def test_a_cause_and_its_batch_offer_it_in_place_of_cancel(start):
     assert "It is left to your queue’s command" in attached.text(page)
     delete(attached, *jobs)
     assert (set(attached.items().values()), attached.alarms()) == ({"gone"}, {})
-
-
-def test_a_file_with_its_own_refusal_or_id_inherits_no_command(tmp_path):
-    inherits = {}
-    for key in ("why_not_requeue", "operation_id", "why_not_succeed"):
-        (file := tmp_path / f"{key}.toml").write_text(f"extends = 'laravel'\n[read]\n{key} = \"'No.'\"")
-        inherits[key] = "rerun_command" in read_profile(str(file))[0].read
-    assert inherits == {"why_not_requeue": False, "operation_id": False, "why_not_succeed": True}

@@ -154,12 +154,8 @@ def _inherited(base: Mapping[str, Any], about: Mapping[str, Any], *, by: Mapping
 def _over(values: Mapping[str, Any], base: Mapping[str, Any]) -> dict[str, Any]:
     """Return `base` with the keys of `values`. An empty string removes a key of a section.
 
-    A file with its own `requeue` inherits no `run_now`, for whose columns its role may lack the privilege. One with
-    its own `why_not_requeue` or `operation_id` inherits no `rerun_command`, which would be offered for the rows that it
-    refuses, or be given the wrong id.
+    A file with its own `requeue` inherits no `run_now`, for whose columns its role may lack the privilege.
     """
-    if isinstance(values.get("read"), dict) and values["read"].keys() & {WHY_NOT["requeue"], "operation_id"}:
-        values = {**values, "read": {"rerun_command": "", **values["read"]}}
     if isinstance(values.get("write"), dict) and "requeue" in values["write"]:
         values = {**values, "write": {RUN_NOW: "", **values["write"]}}
     merged = {**base, **values}

@@ -15,6 +15,8 @@ WRITE = ("park", "requeue", "succeed")
 RUN_NOW = "run_now"  # a further write. It only hastens what the queue would do, so it has no `why_not`
 WHY_NOT = {name: f"why_not_{name}" for name in WRITE}
 """For each write, the key of `[read]` that gives the reason why it is unsafe for a row."""
+RUN_ELSEWHERE = "run it elsewhere."
+"""The end of a reason against `requeue` that does not hold against the library's own command, `read.rerun_command`."""
 READ = {
     **COLUMNS,
     **dict.fromkeys(("claimable", "unfinished", "invalid_payload", "may_have_lost_attempt"), CONDITION),

@@ -49,7 +49,7 @@ class Row(NamedTuple):
     payload: str | None  # its SHA-256, unless `payload_hash` is that
     why_not: Mapping[str, str]  # by the names of the SET lists that are unsafe for this row
     may_get_reason: bool  # its write also changes another row, so a reason may arise while this one stays as it is
-    rerun_command: str | None  # the library's own command, if that would rerun this row
+    rerun_command: str | None  # the library's own
     key: list[str]
     version: int
     xid: int | None  # its xmin; a view has none
