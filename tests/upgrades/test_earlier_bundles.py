@@ -19,7 +19,7 @@ def test_a_bundle_of_the_first_format_is_proved_and_says_what_no_seal_covers() -
     assert any(line.startswith("limit:") and "rights.csv" in line for line in said.splitlines())
 
 
-@pytest.mark.parametrize("schema", [11, 14, 19, 27])  # 11, 19 and 27 are those of the data formats 3 to 5
+@pytest.mark.parametrize("schema", [11, 14, 19, 27, 34])  # all but 14 are those of the data formats 3 to 6
 def test_a_bundle_of_a_later_release_is_proved(schema: int) -> None:
     code, said = verdict_of(SAMPLES / f"schema_{schema}.zip", "--keys", str(SAMPLES / f"schema_{schema}.pub"))
     assert (code, said.split()[0]) == (0, "PROVED:")
