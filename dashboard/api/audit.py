@@ -65,7 +65,12 @@ class AuditEntry(TypedDict):
     verb: str
     outcome: str
     because: Annotated[str | None, Field(description="The code of a refusal.")]
-    actor: Annotated[int | None, Field(description="The user's id; null for a command or a process.")]
+    who: Annotated[
+        int | None,
+        Field(description="The user whose action it is, even if another approved it; null for a command or a process."),
+    ]
+    who_name: str | None
+    actor: Annotated[int | None, Field(description="The user who sent the last form, as the seal records it.")]
     actor_name: str | None
     actor_rights: list[str]
     second_person: Annotated[int | None, Field(description="The other user of a decision that took two.")]
@@ -127,7 +132,7 @@ def list_audit_entries(request: ApiRequest, query: Query[EntryQuery]) -> AuditEn
         of_list=entries.list_name(filters, oldest_first=oldest_first),
         size=query.limit,
     )
-    names = names_of(row.actor for row in rows)
+    names = names_of(user for row in rows for user in (row.who, row.actor))
     return {"entries": [_as_json(row, names) for row in rows], "next": onward, "missing_shards": missing}
 
 
@@ -144,7 +149,7 @@ def get_audit_entry(request: ApiRequest, entry: EntryId, shard: str = SHARD) -> 
 
     found, missing = request.caller.query_each(read), [*request.caller.missing]
     for one in (one for _, one in found.values() if one):
-        return _as_json(one, names_of([one.actor]))
+        return _as_json(one, names_of([one.who, one.actor]))
     if shard in missing:
         raise shard_down([shard])
     if not any(audits for audits, _ in found.values()):
@@ -164,6 +169,8 @@ def _as_json(entry: entries.Entry, names: Mapping[int, str]) -> AuditEntry:
         "verb": entry.verb,
         "outcome": entry.outcome,
         "because": entry.outcome_reason,
+        "who": entry.who,
+        "who_name": names.get(entry.who or 0),
         "actor": entry.actor,
         "actor_name": names.get(entry.actor or 0),
         "actor_rights": entry.actor_rights or [],

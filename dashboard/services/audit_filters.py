@@ -61,11 +61,16 @@ FILTERS = (
     Filter(name="people", label="People only", description="Only entries that a user made.", kind="flag"),
     Filter(name="since", label="From", description="Only entries from this time on.", kind="time"),
     Filter(name="until", label="To", description="Only entries before this time.", kind="time"),
-    Filter(name="actor_name", label="Who", description="A user's name, even if it looks like an id.", max_length=150),
+    Filter(
+        name="actor_name",
+        label="Who",
+        description="An entry's `who_name`, even if it looks like an id.",
+        max_length=150,
+    ),
     Filter(
         name="actor",
         label="User",
-        description=f"A user's id, or `{COMMAND}` for entries without a user. Other text is read as `actor_name`.",
+        description=f"An entry's `who`, or `{COMMAND}` for entries without a user. Other text is read as `actor_name`.",
         max_length=150,
     ),
     Filter(name="verb", label="Action", description="An action, such as `redrive`.", pattern="[A-Za-z0-9_.-]{1,60}"),

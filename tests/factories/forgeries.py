@@ -103,7 +103,10 @@ class Forgery:
 
     def _review(self) -> Any:
         review = check_audit.Review(
-            self.manifest["period"], self.files["review.jsonl"], self.manifest["tenants"] == "every"
+            self.manifest["period"],
+            self.files["review.jsonl"],
+            self.manifest["tenants"] == "every",
+            self.manifest["format"],
         )
         for line in self.files["entries.jsonl"]:
             review.add(line)

@@ -74,7 +74,8 @@ DAMAGED = (
 STRING = re.compile(r'"[^"]*"')
 
 # The rules and the summary of a bundle belong to its format. Earlier bundles verify only while these stay the same.
-BUNDLE = "fencewatch-bundle 2"
+BUNDLE = "fencewatch-bundle 3"
+SECOND_BUNDLE = "fencewatch-bundle 2"  # like the first, its summary lists each entry under its `actor`
 FIRST_BUNDLE = "fencewatch-bundle 1"  # has no receipt
 RECEIPT, CHECKER = "receipt.json", "check_audit.py"
 BUNDLE_FILES = ("entries.jsonl", "review.jsonl", "neighbours.jsonl", "seals.jsonl", "rights.csv", "summary.html")
@@ -516,6 +517,14 @@ def kind_of(entry):
     return KIND_OF_VERB.get(verb)
 
 
+def who_of(entry):
+    """Return the user whose action an entry is. Its `actor` sent the last form, and may only have approved it."""
+    is_of_one_item = entry["op_digest"] is not None and entry["batch"] is None
+    if entry["second_person"] is not None and is_of_one_item and entry["verb"] not in ("agree", "decline", "withdraw"):
+        return entry["second_person"]
+    return entry["actor"]
+
+
 def table(headings, rows):
     def row(tag, cells):
         shown = (f"{cell:,}" if isinstance(cell, int) else cell for cell in cells)
@@ -536,8 +545,9 @@ class Review:
     tenants has the original of each copy of an entry, so there a copy is an exception only for its own tenant.
     """
 
-    def __init__(self, period, lines, of_all_tenants=False):
+    def __init__(self, period, lines, of_all_tenants=False, bundle_format=BUNDLE):
         self.period, self.months, self.of_all_tenants = period, months_of(period), of_all_tenants
+        self.who_of = who_of if bundle_format == BUNDLE else lambda entry: entry["actor"]
         self.sign_offs = [(line, subject_of(line["entry"])) for line in lines if line["entry"]["verb"] == "sign_off"]
         self.marks = [(line, subject_of(line["entry"])) for line in lines if line["entry"]["verb"] == "mark_entry"]
         self.signed_seals = sorted({facts["seal"] for _, facts in self.sign_offs})
@@ -552,8 +562,8 @@ class Review:
         own_kind, month = kind_of(entry), f"{time_of(entry):%Y-%m}"
         kind = None if own_kind and self.of_all_tenants and "copy_of" in subject_of(entry) else own_kind
         self.entries += 1
-        self.people.add(entry["actor"])
-        self.actions[entry["actor"], entry["verb"], kind] += 1
+        self.people.add(self.who_of(entry))
+        self.actions[self.who_of(entry), entry["verb"], kind] += 1
         self.by_seal[line["seal"]] += 1
         for tenant in {None, entry["tenant_digest"]}:
             key = tenant, month, bisect.bisect_left(self.signed_seals, line["seal"])
@@ -596,7 +606,7 @@ class Review:
 
         def facts_in(line):
             entry = line["entry"]
-            return entry["entry_id"], f"{time_of(entry):%Y-%m-%d %H:%M}", who(entry["actor"])
+            return entry["entry_id"], f"{time_of(entry):%Y-%m-%d %H:%M}", who(self.who_of(entry))
 
         def words(line):
             absent = "(erased)" if is_first_format else "(erased or withheld)"
@@ -715,7 +725,8 @@ def read_review(archive, manifest, seals):
             raise Wrong(f"entry {entry['entry_id']} is repeated, or is no mark and no sign-off of {manifest['period']}")
         last = int(entry["entry_id"])
         lines.append(line)
-    review, before, erased = Review(manifest["period"], lines, manifest["tenants"] == "every"), (0, 0), 0
+    review = Review(manifest["period"], lines, manifest["tenants"] == "every", manifest["format"])
+    before, erased = (0, 0), 0
     for line in lines_of(archive, "entries.jsonl"):
         entry = line["entry"]
         check_entry(line, seals)
@@ -845,7 +856,7 @@ def check_bundle(archive, manifest, seals, covered, keys):
 
     It is proved if signed sign-offs count all its entries, and a signed receipt covers its files.
     """
-    if manifest["format"] not in (BUNDLE, FIRST_BUNDLE):
+    if manifest["format"] not in (BUNDLE, SECOND_BUNDLE, FIRST_BUNDLE):
         raise Unchecked(f"this script knows no bundle of the format {manifest['format']}: use a newer one")
     if set(manifest["files"]) != set(BUNDLE_FILES):
         raise Wrong("the manifest does not list the files of a bundle")
@@ -855,7 +866,7 @@ def check_bundle(archive, manifest, seals, covered, keys):
     whole = check_whole_seals(archive, review, seals) if manifest["tenants"] == "every" else None
     if sha256(review.summary(manifest).encode()).hex() != manifest["files"]["summary.html"]["sha256"]:
         raise Wrong("summary.html does not say what the entries say")
-    has_receipt = manifest["format"] == BUNDLE or RECEIPT in archive.members
+    has_receipt = manifest["format"] != FIRST_BUNDLE or RECEIPT in archive.members
     receipt, is_receipt_published = check_receipt(archive, manifest, keys) if has_receipt else (None, False)
 
     def is_published(seal):

@@ -21,13 +21,19 @@ from fencewatch.workitems.verbs import labels
 
 OUTCOMES = ("applied", "changed", "refused", "busy", "undecidable")
 COMMAND = "command"  # the `actor` filter's value for entries written by a command instead of a user
+# The user whose action an entry is. The sealed `actor` sent the last form, so for one item's approved action it is the
+# approver. The index audit_entry_of_who has this expression, and check_audit.py repeats it in `who_of`.
+WHO = (
+    "CASE WHEN e.second_person IS NOT NULL AND e.op_digest IS NOT NULL AND e.batch IS NULL"
+    " AND e.verb NOT IN ('agree', 'decline', 'withdraw') THEN e.second_person ELSE e.actor END"
+)
 
 # The subject's keys that lists show.
 _SUMMARY = ("of", "invited", "role", "verb", "team", "format", "rows", "version", "failover", "table")
 # The subject's keys that an entry's page shows in other ways than as a detail.
 _NO_DETAILS = {"was", "is", "copy_of", "by_outsider"}
 _COLUMNS = (
-    "e.entry_id, e.at, e.actor, e.actor_rights, e.os_user, e.db_role, e.verb, e.outcome, e.outcome_reason,"
+    f"e.entry_id, e.at, {WHO}, e.actor, e.actor_rights, e.os_user, e.db_role, e.verb, e.outcome, e.outcome_reason,"  # noqa: S608
     " e.tenant_digest, coalesce(tn.label, '') AS tenant_label, e.op_digest,"
     " e.state_before, e.state_after, e.fence_before, e.fence_after,"
     " CASE e.verb WHEN 'export_ids' THEN e.subject - 'items' ELSE e.subject END,"  # it can list thousands
@@ -65,7 +71,7 @@ _JOINS = (
 
 @dataclass(frozen=True, kw_only=True)
 class EntryFilters:
-    """The filters of an audit log listing. `until` is exclusive; `actor` is a user id, or 0 for commands.
+    """The filters of an audit log listing. `until` is exclusive; `actor` is the id of `WHO`, or 0 for commands.
 
     `kind` is the code of a preset. `people` leaves out the entries that no signed-in user made.
     """
@@ -119,7 +125,7 @@ class EntryFilters:
         wanted = {
             "e.at >= %(since)s": self.since,
             "e.at < %(until)s": self.until,
-            "e.actor = %(actor)s": self.actor or None,
+            f"{WHO} = %(actor)s": self.actor or None,
             "e.actor IS NULL": self.actor == 0 or None,
             "e.verb = %(verb)s": self.verb or None,
             "e.outcome = %(outcome)s": self.outcome or None,
@@ -146,7 +152,8 @@ class Entry:
 
     entry_id: int
     at: datetime.datetime
-    actor: int | None
+    who: int | None  # the user whose action it is
+    actor: int | None  # the user who sent the last form
     actor_rights: list[str]
     os_user: str | None
     db_role: str
@@ -199,10 +206,7 @@ class Entry:
 
     @property
     def requested_by(self) -> int | None:
-        """The user who wanted this, or None if the entry does not tell.
-
-        `actor` is whoever sent the last form: the approver of a request, but for a batch's item the batch's own user.
-        """
+        """The user who wanted this, or None if the entry does not tell."""
         if self.second_person is not None:
             return self.actor if self._is_of_batch_item else self.second_person
         return self.actor if self.outcome == "applied" else None

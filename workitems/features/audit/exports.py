@@ -55,6 +55,8 @@ _COLUMNS: dict[str, Callable[[Entry, Names], Any]] = {
     "approved_by": lambda e, _: e.approved_by,
     "approved_by_name": lambda e, names: names.get(e.approved_by or 0),
     "rests_on": lambda e, _: e.rests_on,
+    "who": lambda e, _: e.who,
+    "who_name": lambda e, names: names.get(e.who or 0),
 }
 HEADINGS = tuple(_COLUMNS)
 

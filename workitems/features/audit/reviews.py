@@ -8,7 +8,7 @@ from typing import Any
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_row
-from fencewatch.workitems.features.audit.entries import EntryFilters
+from fencewatch.workitems.features.audit.entries import WHO, EntryFilters
 from fencewatch.workitems.features.audit.kinds import KIND_OF, KINDS
 from fencewatch.workitems.features.audit.periods import Period
 from fencewatch.workitems.queries.common.scope import Scope
@@ -21,7 +21,7 @@ _NO_COPY = "e.subject -> 'copy_of' IS NULL"  # a reviewer of all tenants has the
 
 @dataclass(kw_only=True)
 class Activity:
-    """The entries of one person and action. `actor` is None for commands and processes."""
+    """The entries of one person and action. `actor` is their `WHO`, which is None for commands and processes."""
 
     actor: int | None
     verb: str
@@ -116,7 +116,7 @@ def summary(scope: Scope, period: Period, marked: Iterable[int]) -> Summary:
     tenant = "NULL::bytea" if scope.sees_all else "e.tenant_digest"
     kind_of = f"CASE WHEN {_NO_COPY} THEN {KIND_OF} END" if scope.sees_all else KIND_OF
     sql = (
-        f"SELECT e.actor, e.verb, {kind_of}, {tenant}, CASE WHEN {KINDS['doubles'].condition} THEN e.op_digest END,"  # noqa: S608
+        f"SELECT {WHO}, e.verb, {kind_of}, {tenant}, CASE WHEN {KINDS['doubles'].condition} THEN e.op_digest END,"  # noqa: S608
         " count(*), count(*) FILTER (WHERE e.entry_id = ANY (%(marked)s::bigint[])) FROM fencewatch.audit_entry e"
         f" WHERE e.at >= %(since)s AND e.at < %(until)s AND {_within(scope)} GROUP BY 1, 2, 3, 4, 5"
     )
