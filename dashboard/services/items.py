@@ -13,6 +13,7 @@ from fencewatch.dashboard.services.ownership import of_item
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.features.audit import id_export
 from fencewatch.workitems.operations import actions
+from fencewatch.workitems.queries.common.payload_hashes import may_see_hash
 from fencewatch.workitems.queries.common.reading import in_parts
 from fencewatch.workitems.queries.common.scope import Filters, Scope
 from fencewatch.workitems.queries.status import mirror
@@ -35,13 +36,19 @@ class SeveralShards(FencewatchError):
 def read(
     caller: Caller, digest: bytes, *, before_event: int | None = None
 ) -> tuple[Item, tuple[actions.Offer, ...], mirror.Status | None] | None:
-    """Return an item whole, with the actions that the user may perform, or None if the user sees no such item."""
+    """Return an item whole, with the actions that the user may perform, or None if the user sees no such item.
+
+    Its payload's hashes are empty unless the user may reveal that payload.
+    """
     with caller.on_shard_of(of_item(digest)), caller.context() as person:
         item = read_item(person.scope, find.current_digest(person.scope, digest) or digest, before_event=before_event)
         if item is None:
             return None
         if item.left_out:
             raise TooSlow(f"The database took too long for {'; '.join(item.left_out)}. Try again.")
+        if not may_see_hash(item.tenant_digest, item.job_type):
+            check = item.payload_check and replace(item.payload_check, hash_found="")
+            item = replace(item, payload_hash="", payload_check=check)
         return item, actions.offers(item.digest), mirror.status_if_any()
 
 

@@ -13,15 +13,16 @@ from fencewatch.dashboard.services.json_types import Digest, Fence, Time
 from fencewatch.workitems.operations.actions import Offer
 from fencewatch.workitems.queries.approvals.approval_requests import Request
 from fencewatch.workitems.queries.common.rows import Row
+from fencewatch.workitems.queries.common.stored import code_for_programs
 from fencewatch.workitems.queries.status import mirror
 from fencewatch.workitems.queries.work.history import EVENTS_SHOWN
 from fencewatch.workitems.queries.work.item import Item as StoredItem
 
 PayloadHash = Annotated[
-    str,
+    str | None,
     Field(
-        description="The payload's plain SHA-256 in hex, or the hash that an existing table stores. Unlike a digest it"
-        " has no key, so it confirms a guess of the payload."
+        description="The payload's plain SHA-256 in hex, or the hash that an existing table stores. It confirms a guess"
+        " of the payload, so it is null unless the caller may reveal that."
     ),
 ]
 
@@ -76,7 +77,7 @@ class ItemSummary(TypedDict):
     since: Time
     age_seconds: float
     may_have_acted: Annotated[bool, Field(description="Also true if it did not happen, but a call may still arrive.")]
-    outcome_code: str | None
+    outcome_code: Annotated[str | None, Field(description="Of an attached table: without free text and ids.")]
     error_kind: Annotated[
         str | None, Field(description="Such as an exception's class or an HTTP status. No free text.")
     ]
@@ -132,7 +133,7 @@ class PayloadCheck(TypedDict):
 
     status: str
     reason: str | None
-    hash_found: str | None
+    hash_found: PayloadHash
     size_bytes: int | None
     findings: dict[str, Any]
     valid_until: Time | None
@@ -196,7 +197,7 @@ def row_as_json(row: Row) -> ItemSummary:
         "since": row.since.isoformat(),
         "age_seconds": round(row.age_seconds, 3),
         "may_have_acted": row.may_have_acted,
-        "outcome_code": row.stored.exact_code,
+        "outcome_code": row.stored.plain_code,
         "error_kind": row.stored.error_kind,
         "pending_since": row.since.isoformat() if row.is_pending else None,
         "next_ask_at": row.next_ask_at.isoformat() if row.next_ask_at else None,
@@ -214,10 +215,10 @@ def request_as_json(request: Request) -> ApprovalRequest:
         "job_type": request.job_type,
         "state": request.state,
         "fence": request.fence,
-        "payload_hash": request.payload_hash,
+        "payload_hash": (request.may_see_hash and request.payload_hash) or None,
         "why": request.why,
         "evidence": request.proof or None,
-        "shown": dict(request.shown),
+        "shown": {name: value for name, value in request.shown.items() if request.may_see_hash or name != "new_hash"},
         "requested_by": request.requested_by,
         "expires_at": request.expires_at.isoformat(),
         "yours": request.is_yours_to_decide,
@@ -237,7 +238,7 @@ def item_as_json(item: StoredItem, offers: Sequence[Offer], status: mirror.Statu
         "double_effect_is_open": item.double is not None and item.double.is_open,
         "effects": item.double.effects if item.double else None,
         "first_seen": item.enqueued_at.isoformat(),
-        "payload_hash": item.payload_hash,
+        "payload_hash": item.payload_hash or None,
         "effect_fence": item.effect_fence,
         "effect_at": item.effect_at.isoformat() if item.effect_at else None,
         "offers": {offer.verb: {"offered": offer.because is None, "because": offer.because} for offer in offers},
@@ -276,7 +277,7 @@ def item_as_json(item: StoredItem, offers: Sequence[Offer], status: mirror.Statu
                 "state_before": event.state_before,
                 "state_after": event.state_after,
                 "fence": event.fence,
-                "outcome_code": event.outcome_code,
+                "outcome_code": code_for_programs(event.outcome_code),
             }
             for event in item.events
         ],

@@ -9,27 +9,18 @@ from urllib.parse import urlencode
 
 from django import template
 
-from fencewatch.workitems.conf.databases import DASHBOARD
-from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.jobs.payloads.differences import MASK
 from fencewatch.workitems.jobs.payloads.explanations import broken_rule, quarantined_because
 from fencewatch.workitems.queries.common.payload_checks import CheckRun
+from fencewatch.workitems.queries.common.payload_hashes import may_see_hash
 from fencewatch.workitems.queries.inbox.diagnosis import Diagnosis, problems_of
 from fencewatch.workitems.queries.inbox.inbox import Group
 
 register = template.Library()
+register.simple_tag(may_see_hash)
 
 _NAMED = 3
 _COUNTED = {"object": "key", "array": "element", "string": "character", "integer": "digit", "number": "digit"}
-
-
-@register.simple_tag
-def may_see_hash(tenant: bytes, job_type: str) -> bool:
-    """Return whether to show payload hashes: only to a user who may approve or replace these payloads.
-
-    The hash has no key, so it confirms a guess of the payload.
-    """
-    return bool(fetch_value("SELECT fencewatch.decides_payloads(%s, %s)", [tenant, job_type], using=DASHBOARD))
 
 
 @register.filter

@@ -22,7 +22,7 @@ from fencewatch.workitems.management import command_line
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.states import State
 from tests.factories.actions import EVIDENCE, answer_check, answer_waiting_run, audit_entries
-from tests.factories.items import add_job_type, claim_one, enqueue, make_item, row
+from tests.factories.items import HASH, add_job_type, claim_one, enqueue, make_item, row
 from tests.factories.people import PASSWORD, add_person, user_of_token
 from tests.fixtures.cluster import Database
 from tests.fixtures.warm import run_python
@@ -399,3 +399,11 @@ def test_a_fault_of_the_database_server_is_told_without_a_stack(monkeypatch: pyt
         command_line.main(["fencewatch", "worker", "--overdue"])
     with pytest.raises(OperationalError):
         command_line.main(["fencewatch", "worker", "--overdue", "--traceback"])
+
+
+def test_an_item_has_its_payloads_hash_only_for_a_user_who_may_reveal_it(ada: Any, tenants: tuple[str, str]) -> None:
+    add_job_type()
+    digest = make_item(State.UNKNOWN, tenants[0]).op_digest.hex()
+    assert run("show", digest)[1]["payload_hash"] is None
+    add_membership(user_id=ada.pk, tenant_id=tenants[0], role="approver")
+    assert run("show", digest)[1]["payload_hash"] == HASH.hex()

@@ -1,5 +1,6 @@
 -- The check that keeps raw ids out of what users write: reasons, evidence, notes and attestations. It cuts a text into
--- the pieces that could be ids, and looks each up in the index item_key_by_id.
+-- the pieces that could be ids, and looks each up in the index item_key_by_id. Most jobs of an attached table have no
+-- item, and many have no row any more, so there it also looks for the form of an id.
 
 -- Fold an id, or a piece of text, for comparison: lower case, without punctuation at its ends.
 CREATE OR REPLACE FUNCTION fencewatch.folded_id(id text) RETURNS text
@@ -10,6 +11,13 @@ RETURN btrim(lower(id), '#/=_-.:(){}[]<>');
 CREATE OR REPLACE FUNCTION fencewatch.id_hash(id text) RETURNS bigint
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN hashtextextended(fencewatch.folded_id(id), 0);
+
+-- The form of a folded id: `order-#` for order-1007, `inv#` for inv1007, and `#` for a UUID, a number or a random word.
+-- An email address becomes `@#`. The index mirrored_row_by_form has this expression.
+CREATE OR REPLACE FUNCTION fencewatch.id_form(id text) RETURNS text
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+RETURN regexp_replace(id, '^([a-z]+)[0-9]+$|[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}'
+                          '|[a-z0-9._+-]+(@)[a-z0-9.-]+|[a-z0-9]*[0-9][a-z0-9]*', '\1\2#', 'g');
 
 -- Decode the percent escapes of printable ASCII characters, as in a URL.
 CREATE OR REPLACE FUNCTION fencewatch.unescaped(what text) RETURNS text
@@ -40,7 +48,43 @@ LANGUAGE sql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
            unnest(ARRAY[s.typed, btrim(s.typed, '.,;:!?"''`()“”‘’')]) p (piece)
 $$;
 
--- Return whether a text contains a raw id or an enqueue key, of at least 4 characters and in any case.
+-- Return whether any of these pieces has the form of an id of the attached table, in a tenant of the signed context.
+CREATE OR REPLACE FUNCTION fencewatch.resembles_an_id(pieces text[]) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    sees_all CONSTANT boolean := fencewatch.context_sees_all();
+    tenants CONSTANT text[] := ARRAY(SELECT t.tenant_id FROM fencewatch.tenant t
+                                      WHERE t.tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
+BEGIN
+    RETURN EXISTS (
+        WITH piece AS MATERIALIZED (
+            SELECT p.id, fencewatch.id_form(p.id) AS form
+              FROM unnest(pieces) p (id)
+             WHERE p.id ~ '[0-9@]' AND char_length(p.id) <= 200),
+        -- A form without a word of its own fits much else, so it counts only at the same length, and from 9 characters.
+        wanted AS MATERIALIZED (
+            SELECT DISTINCT hashtextextended(p.form, 0) AS hash,
+                   CASE WHEN f.has_word THEN 0 ELSE char_length(p.id) END AS shortest,
+                   CASE WHEN f.has_word THEN 2147483647 ELSE char_length(p.id) END AS longest
+              FROM piece p
+             CROSS JOIN LATERAL (SELECT p.form ~ '[a-z@]|[^\u0001-\u007f]') f (has_word)
+             WHERE f.has_word OR char_length(p.id) >= 9),
+        known AS NOT MATERIALIZED (
+            SELECT hashtextextended(fencewatch.id_form(fencewatch.folded_id(m.operation_id)), 0) AS hash, m.tenant_id,
+                   char_length(fencewatch.folded_id(m.operation_id)) AS length
+              FROM fencewatch.mirrored_row m
+             WHERE m.tombstone IS NULL)
+        SELECT FROM wanted w
+         CROSS JOIN LATERAL (   -- two branches, so that the tenants are a condition of the index scan
+             SELECT FROM known k WHERE sees_all AND k.hash = w.hash AND k.length BETWEEN w.shortest AND w.longest
+              UNION ALL
+             SELECT FROM known k WHERE NOT sees_all AND k.hash = w.hash AND k.length BETWEEN w.shortest AND w.longest
+                                   AND k.tenant_id = ANY (tenants)
+              LIMIT 1) hit);
+END $$;
+
+-- Return whether a text contains a raw id or an enqueue key, of at least 4 characters and in any case. On an
+-- attached table, so does anything in the form of an id.
 --
 -- Only tenants of the signed context count, so the answer tells nothing about others. A plain word, a short number or a
 -- date is likely to be some item's id by chance, and refusing it would block the action. So it counts only if
@@ -52,6 +96,8 @@ LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp S
 SET enable_bitmapscan = off SET jit = off AS $$
 DECLARE
     common CONSTANT text := '^([[:alpha:]]{1,15}|\d{1,8}|\d{4}-\d\d(-\d\d([t ][\d:.+z-]*)?)?)$';
+    -- Digests, and the ids of batches.
+    ours CONSTANT text := '(op|tn)_[a-z2-7]{4}(-?[a-z2-7]{4}){3}|[0-9a-f]{64}|batch(es/| )[0-9a-f-]{36}';
     sees_all CONSTANT boolean := fencewatch.context_sees_all();
     tenants CONSTANT bytea[] := fencewatch.context_tenants();
     typed CONSTANT text := lower(left(what, 8000));   -- no longer text is accepted
@@ -84,7 +130,14 @@ BEGIN
                                      WHERE fencewatch.id_hash(k.operation_id) = hashtextextended(c.id, 0)
                                        AND fencewatch.folded_id(k.operation_id) = c.id
                                        AND (sees_all OR k.tenant_digest = ANY (tenants))
-                                     LIMIT 1) hit);   -- LIMIT keeps the planner from reading the whole index
+                                     LIMIT 1) hit)   -- LIMIT keeps the planner from reading the whole index
+        OR CASE WHEN EXISTS (SELECT FROM fencewatch.attachment)
+                THEN fencewatch.resembles_an_id(ARRAY(
+                         SELECT p.id
+                           FROM (SELECT typed UNION SELECT fencewatch.unescaped(typed)) s (spelling),
+                                fencewatch.possible_ids(regexp_replace(s.spelling, ours, '(ours)', 'g')) p (id)
+                          WHERE char_length(p.id) >= 4 AND p.id !~ common))
+                ELSE false END;
 END $$;
 
 -- The refusal code for a reason that is missing, too long or contains a raw id, or null.

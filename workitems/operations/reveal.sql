@@ -31,6 +31,14 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
 $$;
 
+-- True if this user may reveal the payloads of a job type in a tenant. A payload's hash has no key, and confirms a
+-- guess of the payload, so nobody else is shown it.
+CREATE OR REPLACE FUNCTION fencewatch.may_reveal_payloads(of_tenant bytea, of_type text) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT fencewatch.not_theirs('reveal', of_tenant, of_type) IS NULL
+           AND fencewatch.not_theirs('reveal_payload', of_tenant, of_type) IS NULL
+$$;
+
 -- Where an item's error and payload are: `here`, in the attached table's `row`, or where a job types `file` says. Any
 -- other word is the reason why there is nothing to show.
 CREATE OR REPLACE FUNCTION fencewatch.places_of_texts(of_item bytea, OUT error text, OUT payload text)
@@ -113,7 +121,11 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
            CASE k.field
                WHEN 'operation_id' THEN w.operation_id
                WHEN 'tenant_id' THEN w.tenant_id
-               WHEN 'payload_ref' THEN w.payload_ref
+               WHEN 'payload_ref'   -- a payload may be stored under its hash, or under the start of that
+               THEN CASE WHEN length(w.payload_hash) < 4 OR fencewatch.may_reveal_payloads(w.tenant_digest, w.job_type)
+                         THEN w.payload_ref
+                         ELSE regexp_replace(w.payload_ref, left(encode(w.payload_hash, 'hex'), 8) || '[0-9a-f]*',
+                                             '(hash withheld)', 'gi') END
                WHEN 'identity_key' THEN fencewatch.identity_key(w.tenant_id, w.operation_id)
                WHEN 'provider_reference'
                THEN (SELECT string_agg(p.reference, E'\n' ORDER BY p.at DESC)
@@ -167,6 +179,6 @@ $$;
 CREATE POLICY owner_read ON action_token FOR SELECT TO fencewatch_owner USING (true);
 GRANT EXECUTE ON FUNCTION
     fencewatch.hidden_fields, fencewatch.revealed_fields, fencewatch.revealed, fencewatch.revealed_item,
-    fencewatch.revealed_payload
+    fencewatch.revealed_payload, fencewatch.may_reveal_payloads
     TO fencewatch_web;
 GRANT EXECUTE ON FUNCTION fencewatch.reveal_refusal TO fencewatch_actions;

@@ -31,6 +31,8 @@ _NUMBERED = re.compile(
     r"|[a-z_.-]*(?:(?:http|smtp|status|code|error|errno)[_.-]?[0-9]{1,5}|[_.-](?:429|50[0234]))[a-z_.-]*",
     re.IGNORECASE,
 )
+# A pattern, without regard to case, for codes of which `plain_code` drops nothing. It is for SQL, and misses a few.
+WHOLE_CODE = rf"^(?:(?:{'|'.join(_PREFIXES)}):)*(?:[a-z_.-]+(?:::[a-z_]+)*|{_NUMBERED.pattern})$"
 
 _PATH = r"(?:[\w<>]{1,60}(?:\.|::|\\)){0,12}"
 _NAME = r"(?:[A-Z][a-z]{0,20}+[0-9]?+){1,12}?"
@@ -126,6 +128,14 @@ def shown_code(code: str | None, error: str | None = None, *, is_declared: bool 
     if not code and not (error and error.strip() not in ("", "null", "{}", "[]")):
         return None
     return ", ".join(_parts(error or "") or _parts(code or "")) or OTHER
+
+
+def plain_code(code: str | None) -> str | None:
+    """Return a row's outcome code without any free text or id, and without the kind that `shown_code` would add."""
+    prefix, _, rest = (code or "").partition(":")
+    if prefix in _PREFIXES:
+        return ":".join(filter(None, (prefix, plain_code(rest))))
+    return _without_id(code or "") or None
 
 
 def is_token(code: str) -> bool:

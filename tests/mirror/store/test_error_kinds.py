@@ -67,17 +67,18 @@ def test_each_error_kind_is_a_cause_and_the_error_text_stays_hidden(team: Team, 
     assert (attached.page("6") in group, "Invalid input" in group) == (True, True)
 
 
-def test_3000_error_texts_are_one_cause_but_the_api_and_exports_keep_the_text(team: Team, attach) -> None:
+def test_3000_error_texts_are_one_cause_and_the_api_and_exports_give_only_its_kind(team: Team, attach) -> None:
     team.add("quarantined", 3000)
     team.run("UPDATE work_item SET outcome_code = 'bad currency in order ' || split_part(operation_id, '-', 2)")
     attached = attach()
     assert causes(attached) == {("quarantined", "invalid input"): 3000}
     assert [line.causes for line in waiting_work(["quarantined"])] == [(("Invalid input", 3000),)]
-    query = "state=quarantined&because=bad+currency+in+order+7"
-    (item,) = get(attached, f"items?{query}")["items"]
-    (row,) = csv.DictReader(io.StringIO(_exported(attached, query)))
-    for one in (item, row):
-        assert (one["outcome_code"], one["error_kind"]) == ("bad currency in order 7", "invalid input")
+    (item,) = get(attached, "items?state=quarantined&limit=1")["items"]
+    (row,) = csv.DictReader(io.StringIO(_exported(attached, f"item={item['digest']}")))
+    assert [(one["outcome_code"], one["error_kind"]) for one in (item, row)] == [
+        (None, "invalid input"),
+        ("", "invalid input"),
+    ]
 
 
 def _exported(attached: Attached, query: str) -> str:

@@ -44,6 +44,7 @@ HEADINGS = (
     *("note", "attempts", "fence", "enqueued_at", "first_call_at", "last_call_at", "updated_at", "digest"),
     "error_kind",
 )
+_TEXTS = ("job_type", "state", "operation_id", "idempotency_key")
 _NOTES = {
     "foreign": "Run by a foreign worker, whose key is not known",
     "also_foreign": "A foreign worker also ran it, and may have sent another key",
@@ -53,7 +54,7 @@ _NOTES = {
 }
 _NOT_FOUND = "Not found: removed, erased or moved"
 _ROWS = """
-SELECT granted, op_digest, tenant_digest, tenant_label, job_type, state, outcome_code, operation_id, idempotency_key,
+SELECT granted, op_digest, tenant_digest, tenant_label, job_type, state, operation_id, idempotency_key,
        provider_references, key_note, attempts, fence, enqueued_at, first_effect_at, effect_at, updated_at
   FROM fencewatch.exported_ids(%s)
 """
@@ -185,7 +186,10 @@ def _revealed(token: UUID | None) -> list[Row]:
     """Return this shard's rows of a committed export, or [] unless all of them can be read."""
     found = fetch_all(_ROWS, [token], using=DASHBOARD)
     items = stored_items([bytes(digest) for _, digest, *_ in found], at=datetime.datetime.now(datetime.UTC))
-    kinds = {bytes(item.op_digest): item.error_kind for item in items}
+    codes = {
+        bytes(item.op_digest): {"outcome_code": item.plain_code or "", "error_kind": item.error_kind or ""}
+        for item in items
+    }
     rows = []
     for granted, digest, tenant, label, *texts, references, note, attempts, fence, enqueued, first, last, at in found:
         if granted != len(found):
@@ -194,7 +198,7 @@ def _revealed(token: UUID | None) -> list[Row]:
             _row(
                 bytes(digest),
                 tenant=label or show(bytes(tenant), prefix="tn"),
-                **{name: text or "" for name, text in zip(HEADINGS[2:7], texts, strict=True)},
+                **{name: text or "" for name, text in zip(_TEXTS, texts, strict=True)},
                 provider_references="\n".join(references),
                 note=_NOTES.get(note, ""),
                 attempts=str(attempts),
@@ -203,7 +207,7 @@ def _revealed(token: UUID | None) -> list[Row]:
                 first_call_at=_utc(first),
                 last_call_at=_utc(last),
                 updated_at=_utc(at),
-                error_kind=kinds.get(bytes(digest)) or "",
+                **codes.get(bytes(digest), {}),
             )
         )
     return rows

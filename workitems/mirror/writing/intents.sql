@@ -69,7 +69,7 @@ BEGIN
     VALUES (of_item,
             parts
             || (SELECT jsonb_object_agg(k, written -> k)
-                  FROM unnest('{outcome_code,row_state,facts,attempts,max_attempts,updated_at}'::text[]) k),
+                  FROM unnest('{outcome_code,fault,row_state,facts,attempts,max_attempts,updated_at}'::text[]) k),
             our_xid, their_xid, their_server, (written ->> 'version')::bigint);
     IF pg_xact_status(our_xid) IS DISTINCT FROM 'in progress' THEN
         RAISE EXCEPTION 'the transaction of this action has ended' USING ERRCODE = 'FW002';
@@ -101,8 +101,9 @@ BEGIN
 END $$;
 
 -- Record the row as an action has left it, so that no scan mistakes that write for a change by the team. The row's
--- outcome code may differ from the action's, which the team's column may be unable to hold. Under a profile, the item
--- takes the attempts that the SET list gave the row.
+-- outcome code may differ from the action's, which the team's column may be unable to hold. It may then be free text,
+-- so its label (store/labels.sql) comes with it. Under a profile, the item takes the attempts that the SET list gave
+-- the row.
 CREATE OR REPLACE FUNCTION fencewatch.take_own_write(i fencewatch.intent) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -123,6 +124,7 @@ BEGIN
     PERFORM set_config('fencewatch.syncs', 'on', true);
     UPDATE fencewatch.work_item w
        SET outcome_code = r.outcome_code, state = new_state,   -- naming the state updates the counts
+           fault = CASE WHEN w.outcome_code IS DISTINCT FROM r.outcome_code THEN coalesce(r.fault, '') ELSE w.fault END,
            attempts = CASE WHEN r.facts IS NULL THEN w.attempts ELSE r.attempts END,
            max_attempts = CASE WHEN r.facts IS NULL THEN w.max_attempts ELSE r.max_attempts END,
            unspent_attempts = CASE WHEN r.facts IS NULL THEN w.unspent_attempts ELSE 0 END

@@ -3,12 +3,12 @@
 import contextlib
 import datetime
 import functools
-import hashlib
 import json
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from django.db import OperationalError, connections, models, router, transaction
+from django.utils.crypto import salted_hmac
 from psycopg.errors import LockNotAvailable, QueryCanceled
 
 from fencewatch.workitems.conf.databases import DASHBOARD
@@ -61,11 +61,12 @@ def items_clock() -> datetime.datetime:
 def stamp_of(at: datetime.datetime, *shown: object, bucket_seconds: int = 15) -> str:
     """Hash a page's displayed data (`shown`), so that polling can detect changes, as with an ETag.
 
-    The hash also changes every `bucket_seconds`, to refresh anything that `shown` does not cover.
+    The hash also changes every `bucket_seconds`, to refresh anything that `shown` does not cover. It has a key, because
+    `shown` may hold values that the page withholds, such as a payload's hash.
     """
     # The newest event id could not replace this hash, because heartbeats change a page without writing an event.
     step = int(at.timestamp()) // bucket_seconds
-    return hashlib.sha256(repr((step, shown)).encode()).hexdigest()[:20]
+    return salted_hmac("fencewatch.stamp", repr((step, shown)), algorithm="sha256").hexdigest()[:20]
 
 
 class Parts:

@@ -15,11 +15,13 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass, fields, replace
 from typing import Any, Literal
 
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.begun import BEGUN
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.queries.common.cause_labels import NO_CODE
 from fencewatch.workitems.queries.common.filter_row import Filter
 from fencewatch.workitems.states import GAVE_UP, TARGET_NAME, State, Target
+from fencewatch.workitems.text.error_kinds import WHOLE_CODE
 
 CAP = 10_000  # row-by-row counts stop here and are shown as 10,000+
 ANY_TIME = 1_000_000  # hours; longer than any retention period
@@ -49,6 +51,7 @@ _RULED_OUT = f"SELECT f.item_id FROM fencewatch.denied_items(%(at)s, ARRAY({_DEN
 MAY_HAVE_ACTED = f"({BEGUN} AND NOT (i.state = 'unknown' AND i.item_id IN ({_DENIED})))"
 _HAS_NOT_ACTED = f"NOT ({BEGUN}) OR i.state = 'unknown' AND i.item_id IN ({_RULED_OUT})"
 BECAUSE = f"CASE WHEN i.outcome_code IS NULL THEN '{NO_CODE}' ELSE i.outcome_code END"  # as in the indexes
+_IS_CODE_SHOWN = f"(starts_with(i.fault || ', ', {BECAUSE} || ', ') OR {BECAUSE} ~* '{WHOLE_CODE}')"
 # As lists show them: without claims that spent no attempt, such as one that only polls the provider.
 ATTEMPTS = f"(i.attempts - i.unspent_attempts - (i.state = 'claimed' AND {_PENDING} AND {STALLED} IS NOT TRUE)::int)"
 # With `=`, the planner would drop the tenant from the ORDER BY, and might read all tenants' items in the order of time.
@@ -59,6 +62,11 @@ _ALWAYS_NAMED = (
     *("states", "stalled", "without_progress", "pending", "closed", "begun", "job_types"),
     *("because", "fault", "targets", "tenant", "window_hours", "order"),
 )
+
+
+def visible_code() -> str:
+    """Return the SQL for an item's outcome code in a search or an order, which must not give away what pages hide."""
+    return f"CASE WHEN {_IS_CODE_SHOWN} THEN i.outcome_code END" if is_mirror() else "i.outcome_code"
 
 
 class BadFilter(FencewatchError):
@@ -340,6 +348,8 @@ class Filters:
                 if self.retrying:
                     condition = condition.replace("i.fault", "i.failed_with")
                 found.append(f"({condition.replace('%(value)s', f'%(filter_{one.name})s')})")
+        if self.because and is_mirror():  # or the filter would confirm a guess of a hidden text
+            found.append(_IS_CODE_SHOWN)
         return found
 
     def params(self, at: datetime.datetime) -> dict[str, Any]:

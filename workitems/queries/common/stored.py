@@ -15,7 +15,7 @@ from fencewatch.workitems.queries.common.job_facts import stored_types
 from fencewatch.workitems.queries.common.limit_waits import limit_waits
 from fencewatch.workitems.queries.common.scope import OPEN, WITHOUT_PROGRESS
 from fencewatch.workitems.states import RETRYING, State
-from fencewatch.workitems.text.error_kinds import NO_CODE, is_token, shown_code, without_text
+from fencewatch.workitems.text.error_kinds import NO_CODE, plain_code, shown_code, without_text
 
 _SHARED = [column.name for column in Item._meta.concrete_fields]
 _COLUMNS = ", ".join(f"i.{name}" for name in _SHARED)
@@ -82,8 +82,16 @@ def code_for_pages(state: str, code: str | None) -> str | None:
     if not code or not is_mirror():
         return code
     if state == State.SUCCEEDED:
-        return code.partition(":")[0] if is_token(code) else None
+        return plain_code(code.partition(":")[0])
     return shown_code(code)
+
+
+def code_for_programs(code: str | None, label: str = "") -> str | None:
+    """Return an outcome code for the API and exports. Of an attached table's, that is only the part that pages show.
+
+    `label` is the item's stored one. It starts with the whole code if the profile spells that out.
+    """
+    return code if not is_mirror() or f"{label}, ".startswith(f"{code}, ") else plain_code(code)
 
 
 def _is_due_under_limits(item: SimpleNamespace) -> bool:
@@ -95,11 +103,13 @@ def _stored(values: Sequence[Any], *, at: datetime.datetime) -> SimpleNamespace:
     """Convert a result row to an object with named columns, and add durations in seconds as of `at`.
 
     `since` is when the item entered its state: the claim time if claimed, the due time if queued, and the provider's
-    first pending response if pending. `outcome_code` is for pages, and `exact_code` for programs.
+    first pending response if pending. `outcome_code` is for pages, and `plain_code` for programs. `exact_code` may be
+    free text, and is shown to nobody.
     """
     item = SimpleNamespace(**dict(zip(_NAMES, values, strict=True)), clock=at, lease_left=None, silent_for=None)
     item.is_denied = item.is_denial_final is not None
     item.exact_code = item.outcome_code
+    item.plain_code = code_for_programs(item.outcome_code, item.fault or item.failed_with or "")
     if is_mirror():  # its fault has what to show (mirror/store/labels.sql)
         shown = item.fault or code_for_pages(item.state, item.outcome_code)
         item.outcome_code, item.fault = None if shown == NO_CODE else shown, ""

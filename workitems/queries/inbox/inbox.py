@@ -239,10 +239,10 @@ def teams_to_show(own: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def with_hashes(lines: Sequence[Refused[Any]]) -> set[tuple[str, str]]:
-    """Return the tenant and job type of each line whose hashes this user sees: those whose payloads they decide."""
+    """Return the tenant and job type of each line whose hashes this user sees: they may reveal its payloads."""
     sql = (
         "SELECT DISTINCT * FROM unnest(%s::text[], %s::text[]) l (tenant, job_type)"
-        " WHERE fencewatch.decides_payloads(decode(nullif(l.tenant, ''), 'hex'), l.job_type)"
+        " WHERE fencewatch.may_reveal_payloads(decode(nullif(l.tenant, ''), 'hex'), l.job_type)"
     )
     named = [[line.tenant for line in lines], [line.job_type for line in lines]]
     return set(fetch_all(sql, named, using=DASHBOARD)) if lines else set()

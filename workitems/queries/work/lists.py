@@ -27,6 +27,7 @@ from fencewatch.workitems.queries.common.scope import (
     IndexRange,
     Scope,
     ranges_of,
+    visible_code,
 )
 from fencewatch.workitems.queries.work import error_filter, past
 from fencewatch.workitems.states import State
@@ -42,7 +43,7 @@ _KEPT = "SELECT *, because AS outcome_code FROM fencewatch.waiting_count"  # ali
 _TEXT = "left(coalesce({}, ''), 100) COLLATE \"C\""
 _SORT_KEYS = {
     "type": _TEXT.format("i.job_type"),
-    "situation": _TEXT.format("concat(i.outcome_code, ' ', i.fault)"),
+    "situation": _TEXT.format("concat({code}, ' ', i.fault)"),
     "effect": f"CASE WHEN i.state = 'succeeded' THEN 0 WHEN {MAY_HAVE_ACTED} THEN 2 ELSE 1 END",
     "worker": _TEXT.format(past.LAST_WORKER),
     "attempts": ATTEMPTS,
@@ -196,7 +197,7 @@ def _sort_keys(
     for found in ranges:
         beyond = [f"({found.since}, i.op_digest) {sign} (%(since)s, %(digest)s)"] if position else []
         if filters.sort in _SORT_KEYS:
-            key = _SORT_KEYS[filters.sort]
+            key = _SORT_KEYS[filters.sort].replace("{code}", visible_code())  # a cursor has the key in clear
             if position:
                 beyond = [f"({key}, {found.since}, i.op_digest) {sign} (%(key)s, %(since)s, %(digest)s)"]
             arms.append(found.each(f"{key} AS sort_key, {found.since} AS since, i.op_digest", beyond, order))

@@ -8,7 +8,7 @@ from fencewatch.workitems.models import LegalHold
 
 _PROTECTION = """
 SELECT fencewatch.holds_on(%(item)s), fencewatch.person_may('legal_hold', %(tenant)s),
-       fencewatch.decides_payloads(%(tenant)s, %(job_type)s)
+       fencewatch.may_reveal_payloads(%(tenant)s, %(job_type)s)
 """
 
 
