@@ -154,6 +154,7 @@ MAY_CALL: dict[str, set[str]] = {
         *("revealed", "revealed_payload"),
         *("hidden_fields", "revealed_fields", "revealed_item", "is_check_awaited"),
         *("administered_outsiders", "administered_reservations", "administered_team_shortfalls", "decides_payloads"),
+        "may_reveal_payloads",
         *("open_report", "keep_report_part", "key_columns", "compare_report", "known_keys", "compare_lines"),
         *("open_batch", "add_to_batch", "examine_batch", "batches_to_decide"),
         *("batch_outcomes", "item_outcomes", "stuck_batches", "is_lookup_awaited"),

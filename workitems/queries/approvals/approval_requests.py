@@ -2,7 +2,7 @@
 
 import datetime
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 from uuid import UUID
 
@@ -12,6 +12,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import ActionToken, SecondPersonRequest, Tenant, WorkItem
+from fencewatch.workitems.queries.common.payload_hashes import with_visible_hashes
 from fencewatch.workitems.queries.common.reading import database_clock, last_value, select, stamp_of
 from fencewatch.workitems.queries.common.scope import Scope
 
@@ -38,6 +39,7 @@ class Request:
     state: str
     fence: int
     payload_hash: str
+    may_see_hash: bool = False  # `payload_hash`, and `new_hash` in `shown`
     shown: Mapping[str, Any]  # a verdict and its outcome code, or a replacement's hash and length
     why: str
     proof: str
@@ -192,7 +194,9 @@ def _requests(found: Sequence[SecondPersonRequest], *, at: datetime.datetime) ->
     }
     sql = "SELECT r, fencewatch.bars_from_deciding(r) FROM unnest(%(requests)s::uuid[]) r"
     refusal = dict(fetch_all(sql, {"requests": [row.request_id for row in not_ended]}, using=DASHBOARD))
-    return tuple(_request(row, present.get(bytes(row.op_digest)), refusal.get(row.request_id), at) for row in found)
+    visible = with_visible_hashes({(bytes(row.tenant_digest), row.job_type) for row in found})
+    built = (_request(row, present.get(bytes(row.op_digest)), refusal.get(row.request_id), at) for row in found)
+    return tuple(replace(one, may_see_hash=(one.tenant_digest, one.job_type) in visible) for one in built)
 
 
 def _request(
@@ -207,7 +211,7 @@ def _request(
             status = "void"
     plain = set(Request.__dataclass_fields__) - {"full", "short", "payload_hash", "tenant_digest", "status", "refusal"}
     return Request(
-        **{name: getattr(row, name) for name in plain},
+        **{name: getattr(row, name) for name in plain - {"may_see_hash"}},
         full=full(bytes(row.op_digest)),
         short=show(bytes(row.op_digest)),
         tenant_digest=bytes(row.tenant_digest),
