@@ -366,7 +366,7 @@ BEGIN
         of_subject => press.details,
         why => CASE WHEN may_hold_text THEN press.why END,
         proof => CASE WHEN may_hold_text AND was_applied THEN coalesce(press.proof, '') ELSE '' END,
-        other_person => press.other,
+        other_person => coalesce(press.other, (SELECT r.requested_by FROM fencewatch.agreed(press.verb, press.item) r)),
         of_batch => press.batch)
        FROM unnest(CASE WHEN press.verb IN ('take', 'assign', 'leave') THEN fencewatch.tenants_to_log(press)
                         ELSE ARRAY[press.tenant] END) t (tenant);
