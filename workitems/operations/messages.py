@@ -18,8 +18,8 @@ _BECAUSE = {
     "token_reused": "This form was already submitted with different input. Reload the page for a new form.",
     "reason_missing": "Enter a reason of 1 to 2,000 characters.",
     "answered_no": "Its target system reported that it did not happen. Decide about it separately.",
-    "reason_names_the_item": "The reason contains an item's real id, which must not be in the log. Use its digest"
-    " instead.",
+    "reason_names_the_item": "The reason contains an item's real id, or something in the form of one, which must not"
+    " be in the log. Use the item's digest, or only the id's last characters.",
     "changed_meanwhile": "It changed after you opened the page, so nothing was done. Check it again, then decide.",
     "action_failed": "This is an error in Fencewatch, not yours. The dashboard's log has the cause, or for a batch the"
     " keeper's log. Please report it.",

@@ -210,8 +210,8 @@ ON_CALL = (
                 refusals={
                     "evidence_missing": "Enter the evidence, in 1 to 8,000 characters. It is optional only if you"
                     " close the item as unresolved.",
-                    "evidence_names_the_item": "The evidence contains an item's real id, which must not be in the"
-                    " log. Use its digest instead.",
+                    "evidence_names_the_item": "The evidence contains an item's real id, or something in the form of"
+                    " one, which must not be in the log. Use the item's digest, or only the id's last characters.",
                 },
             ),
             Text(
