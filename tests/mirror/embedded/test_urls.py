@@ -1,5 +1,6 @@
 """The URLs that applications have. Each connects to a real server or names its fault, and no password is printed."""
 
+import itertools
 import re
 import shlex
 from collections.abc import Iterator
@@ -17,6 +18,7 @@ from fencewatch.dashboard.embedded import second_table
 from fencewatch.dashboard.embedded.their_table import Checked
 from fencewatch.dashboard.embedded.their_url import TheirUrl
 from fencewatch.demo import servers
+from fencewatch.workitems.features.project.attached_url import under_environment
 from fencewatch.workitems.features.setup.setup_steps import ATTACHED
 from fencewatch.workitems.mirror.table import connection, trusted_roots
 from fencewatch.workitems.mirror.table.connection import CannotWatch, connect, parse_url
@@ -57,6 +59,10 @@ CLIENTS = {
         schema="jobs",
         ignored="pool, encoding",
     ),
+    "Rails, more": Row(
+        f"postgres://{AT}?variables[search_path]=jobs&variables%5Btimezone%5D=UTC&database_tasks=false",
+        ignored="variables[search_path], variables[timezone], database_tasks",
+    ),
     "Django": Row(f"postgis://{AT}?currentSchema=jobs&conn_max_age=60", schema="jobs", ignored="conn_max_age"),
     "SQLAlchemy": Row(f"postgresql+psycopg2://{AT}?sslmode=require", "require"),
     "SQLAlchemy, asyncpg": Row(f"postgresql+asyncpg://{AT}?ssl=verify-full", "verify-full"),
@@ -73,11 +79,11 @@ CLIENTS = {
     "JDBC": Row(f"{JDBC}&currentSchema=JOBS&prepareThreshold=0", schema="jobs", ignored="prepareThreshold"),
     "JDBC, ssl": Row(f"{JDBC}&ssl=true&sslrootcert={{ca}}&targetServerType=master", "verify-full"),
     "JDBC, bare ssl": Row(f"spring.datasource.url={JDBC}&ssl", "verify-full"),
-    "JDBC, require": Row(f"{JDBC}&ssl=true&sslmode=require", "require"),
+    "JDBC, require": Row(f"{JDBC}&sslmode=require", "require"),
     "JDBC, Java's roots": Row(
         f"{JDBC}&sslmode=require&sslfactory=org.postgresql.ssl.DefaultJavaSSLFactory", "verify-full"
     ),
-    "JDBC, no roots": Row(f"{JDBC}&ssl=true&sslfactory=org.postgresql.ssl.NonValidatingFactory", "require"),
+    "JDBC, no roots": Row(f"{JDBC}&sslfactory=org.postgresql.ssl.NonValidatingFactory", "require"),
     "node, ssl=true": Row(f"postgres://{AT}?ssl=true", "require", is_warned=True),
     "node, ssl=true and more": Row(f"postgres://{AT}?ssl=true&max=5", "require", ignored="max", is_warned=True),
     "node, ssl=1": Row(f"postgres://{AT}?ssl=1", "verify-full"),
@@ -117,14 +123,13 @@ FAULTS = {
     "postgresql://db/shop;user=ops;password=sesame": ["must have the form postgresql://"],
     "postgresql://ops@db/shop?schema=public;password=sesame": ["must have the form postgresql://"],
     "postgresql://ops@db/shop?application_name=a;password%3Dsesame": ["must have the form postgresql://"],
-    "postgresql+asyncpg://ops:sesame@db/shop?ssl=VERIFY-FULL&sslmode=disable": ["different modes in ssl and sslmode"],
     "host=db;username=ops;Pwd=sesame;database=shop": ["must have the form postgresql://"],
     "postgresql://ops:sesame@db/shop?SSLMODE=verify-full": ["or write sslmode"],
-    "postgresql+asyncpg://ops:sesame@db/shop?ssl=verify-full&sslmode=prefer": ["different modes in ssl and sslmode"],
+    "postgresql://ops:sesame@db/shop?sslmode=verify&ssl=true": ["unknown value for sslmode"],
+    "ecto://ops:sesame@db/shop?socket=/run/db.sock": ["socket_dir"],
     "host=db password=open sesame=1": ["at position 3", "single quotes"],
     "jdbc:postgresql://db/shop?sslfactory=our.Own&socketFactory=our.Own": ["2 faults", "sslfactory", "socketFactory"],
     "postgresql://ops:sesame@db/shop?sslidentity=me.p12&sslpassword=sesame": ["openssl pkcs12"],
-    "postgresql://ops:sesame@db/shop?sslmode=disable&sslrootcert=system": ["needs TLS"],
     "postgres://ops:sesame@db:99999/shop?sslmod=require&colour=1&channel_binding=yes&ssl=on&connect_timeout=5s": [
         "--url has 6 faults",
         "sslmod. Remove it, or write sslmode",
@@ -135,6 +140,15 @@ FAULTS = {
         "connect_timeout",
     ],
 }
+MODES = ("disable", "allow", "prefer", "require", "verify-ca", "verify-full")
+TLS_OPTIONS = {
+    **{f"{name}={mode}": mode for name in ("sslmode", "ssl") for mode in MODES},
+    **dict.fromkeys(("sslmode=no-verify", "ssl=no-verify", "requiressl=1"), "require"),
+    **dict.fromkeys(("ssl=1", "sslmode=VERIFY_FULL", "sslaccept=strict", "sslrootcert=system"), "verify-full"),
+    "sslfactory=org.postgresql.ssl.NonValidatingFactory": "require",
+    "sslfactory=org.postgresql.ssl.DefaultJavaSSLFactory": "verify-full",
+}
+SILENT_OPTIONS = ("ssl=false", "sslaccept=accept_invalid_certs", "uselibpqcompat=true", "pool=5")
 
 
 def chosen(url: str) -> TheirUrl:
@@ -247,6 +261,57 @@ def test_a_failed_connection_names_a_remedy_that_keeps_verification_on(
     assert not re.search("disable|sslmode|no-verify", said)
 
 
+@pytest.mark.parametrize(
+    ("start", "separator", "of_ssl_true"),
+    [
+        ("postgres://db/shop?", "&", "require"),
+        ("ecto://db/shop?", "&", "verify-full"),
+        ("host=db ", " ", "verify-full"),
+    ],
+)
+def test_of_two_tls_options_the_stricter_wins_in_either_order(start: str, separator: str, of_ssl_true: str) -> None:
+    modes = TLS_OPTIONS | {"ssl=true": of_ssl_true}
+    for pair in itertools.permutations([*modes, *SILENT_OPTIONS], 2):
+        if asked := [modes[option] for option in pair if option in modes]:
+            theirs = chosen(start + separator.join(pair))
+            assert conninfo_to_dict(theirs.url)["sslmode"] == max(asked, key=MODES.index), pair
+            assert ("TLS options differ" in " ".join(theirs.notes)) == (len(set(asked)) > 1), pair
+            assert "verify-full" not in asked or UNVERIFIED not in " ".join(theirs.notes), pair
+
+
+@pytest.mark.parametrize(
+    ("strict", "lax"),
+    [
+        ("channel_binding=require", "channelBinding=disable"),
+        ("channel_binding=require", "channel_binding=prefer"),
+        ("gssencmode=require", "gssEncMode=allow"),
+        ("ssl_min_protocol_version=TLSv1.3", "ssl_min_protocol_version=TLSv1.2"),
+    ],
+)
+def test_the_stricter_of_two_other_security_options_wins(strict: str, lax: str) -> None:
+    for query in (f"{strict}&{lax}", f"{lax}&{strict}"):
+        assert parse_url(f"postgres://db/shop?{query}") == parse_url(f"postgres://db/shop?{strict}")
+
+
+def test_a_url_that_was_stored_with_two_tls_options_verifies_also_under_pgpassword(monkeypatch) -> None:
+    monkeypatch.setenv("PGPASSWORD", "new")
+    address = parse_url(under_environment("postgresql://ops:old@db/shop?sslmode=verify-full&ssl=true"))
+    assert (address["password"], address["sslmode"]) == ("new", "verify-full")
+
+
+@pytest.mark.programs
+@pytest.mark.parametrize("command", ["attach", "watch"])
+def test_a_command_refuses_an_unknown_server_although_a_later_option_is_laxer(
+    team: Team, tls_pooler: TlsServer, tmp_path: Path, command: str
+) -> None:
+    team.run("DROP TABLE work_item")  # so that a start that connects ends too
+    (folder := Folder(tmp_path / "ops")).path.mkdir()
+    url, port = filled(f"postgresql://{AT}?sslmode=verify-full&ssl=true", tls_pooler), str(servers.free_port())
+    said = folder.refusal(command, "--port", port, DATABASE_URL=url)
+    assert ("certificate verify failed" in said, UNVERIFIED in said) == (True, False)
+    assert "no table in the database" in refusal(f"{url}&sslrootcert={tls_pooler.authority}")
+
+
 @pytest.mark.programs
 def test_the_users_own_authorities_come_before_the_systems(
     tls_pooler: TlsServer, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
@@ -304,6 +369,19 @@ def test_a_password_with_special_characters_signs_in(team: Team, url: str, passw
 )
 def test_a_url_that_libpq_reads_is_stored_as_it_is(url: str) -> None:
     assert (chosen(url).url, parse_url(url)) == (url, conninfo_to_dict(url))
+
+
+@pytest.mark.parametrize(
+    ("url", "port"),
+    [
+        ("ecto://ops@localhost/shop?socket_dir=/run/db", None),
+        ("postgres://ops@localhost:6432/shop?socket_dir=%2Frun%2Fdb&hostname=other", "6432"),
+        ("ecto://ops@localhost:1/shop?socket=/run/db/.s.PGSQL.6432&socket_dir=/tmp", "6432"),
+    ],
+)
+def test_ectos_socket_takes_the_place_of_the_host(url: str, port: str | None) -> None:
+    address = chosen(url).address
+    assert (address["host"], address.get("port"), address["dbname"]) == ("/run/db", port, "shop")
 
 
 def test_the_queue_in_the_urls_schema_is_taken_among_several(team: Team, tmp_path: Path) -> None:

@@ -15,6 +15,7 @@ from fencewatch.workitems.mirror.table import client_tls, url_syntax
 from fencewatch.workitems.mirror.table.url_syntax import SECRETS, BadSyntax, Parts
 
 _SEARCH_PATH_OPTION = re.compile(r"(?:-c\s*|--)search[_-]path=((?:\\.|\S)+)")
+_SOCKET = re.compile(r"(/.*)/\.s\.PGSQL\.(\d+)")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -52,7 +53,7 @@ def read_url(text: str) -> ClientUrl:
     if wrong_scheme := _scheme_fault(url_syntax.scheme_of(url)):
         return ClientUrl(faults=[wrong_scheme])
     try:
-        parts = url_syntax.split(url, is_known=_known_names().__contains__)
+        parts = url_syntax.split(url, is_known=_is_known)
     except BadSyntax as error:
         return ClientUrl(faults=[str(error)])
     given = _merged(parts)
@@ -60,15 +61,16 @@ def read_url(text: str) -> ClientUrl:
     if not parameters or url_syntax.is_torn(given):
         return ClientUrl(faults=[url_syntax.MALFORMED, *_unknown(parts)])
     is_prisma = any(name in given for name in ("schema", "sslaccept", "sslidentity", *_data()["ignored"]["prisma"]))
-    tls = client_tls.translate(parameters, given, scheme=parts.scheme, is_prisma=is_prisma)
+    options = [(_libpq_name(name), _value(_libpq_name(name), value)) for name, value in parts.written]
+    tls = client_tls.translate(parameters, options, written=parts.written, scheme=parts.scheme, is_prisma=is_prisma)
     notes = list(tls.notes)
-    if ignored := [name for name in given if name in _ignored_names()]:
+    if ignored := [name for name in given if _is_ignored(name)]:
         notes.insert(0, f"Fencewatch ignores what the URL sets only for your application: {', '.join(ignored)}.")
     return ClientUrl(
         parameters=tls.parameters,
         schemas=_schemas(given) or search_path_in(parameters),
         notes=notes,
-        faults=[*_unknown(parts), *_swallowed(parts), *_bad_values(tls.parameters), *tls.faults],
+        faults=[*_unknown(parts), *_swallowed(parts), *_bad_values(given | tls.parameters), *tls.faults],
     )
 
 
@@ -88,10 +90,19 @@ def _scheme_fault(scheme: str) -> str:
 
 def _merged(parts: Parts) -> dict[str, str]:
     """Return all that the URL gives, by libpq's names where it has them. The query overrides the rest."""
-    given = parts.place | {_data()["renamed"].get(name, name): value for name, value in parts.query}
+    given = parts.place | {_libpq_name(name): value for name, value in parts.query}
     if "+" in parts.scheme and (hosts := [value for name, value in parts.query if name == "host"]):
         given |= url_syntax.servers_in(",".join(hosts))  # SQLAlchemy repeats host=name:port for each server
+    # Ecto prefers a socket to the socket's directory, and that to the host.
+    if socket := _SOCKET.fullmatch(given.get("socket", "")):
+        given |= {"host": socket[1], "port": socket[2]}
+    elif given.get("socket_dir"):
+        given["host"] = given["socket_dir"]
     return given
+
+
+def _libpq_name(name: str) -> str:
+    return str(_data()["renamed"].get(name, name))
 
 
 def _value(name: str, value: str) -> str:
@@ -117,7 +128,7 @@ def _unknown(parts: Parts) -> Iterator[str]:
     """Yield a fault for each unknown parameter. One that may be the end of a password is named by its position."""
     follows_secret = False
     for number, (name, _) in enumerate(parts.query, start=1):
-        if name in _known_names():
+        if _is_known(name):
             follows_secret = follows_secret or name in SECRETS
         elif follows_secret:
             how = "write & as %26" if parts.scheme else "put the password in single quotes"
@@ -131,7 +142,7 @@ def _unknown(parts: Parts) -> Iterator[str]:
 def _swallowed(parts: Parts) -> Iterator[str]:
     """Yield a fault for a parameter that was appended by a second ?. It would be lost with the value that holds it."""
     for name, value in parts.query:
-        if name in _known_names() and name not in SECRETS and re.search(r"\?\w+=", value):
+        if _is_known(name) and name not in SECRETS and re.search(r"\?\w+=", value):
             yield f"has a second ? after {name}. Write & between parameters."
 
 
@@ -143,8 +154,18 @@ def _bad_values(parameters: Mapping[str, str]) -> Iterator[str]:
         yield "has a port that is not between 1 and 65535."
     if not re.fullmatch(r"\s*[+-]?\d+(\.\d*)?\s*", parameters.get("connect_timeout", "0")):
         yield "has a connect_timeout that is no number of seconds."
+    if "socket" in parameters and not _SOCKET.fullmatch(parameters["socket"]):
+        yield "has a socket whose name is not .s.PGSQL.PORT. Name the directory of PostgreSQL's socket in socket_dir."
     if parameters.get("password") == "[YOUR-PASSWORD]":
         yield "still has Supabase's placeholder for the password. Replace it, with its brackets."
+
+
+def _is_ignored(name: str) -> bool:
+    return re.sub(r"\[[\w.]+\]$", "[]", name) in _ignored_names()
+
+
+def _is_known(name: str) -> bool:
+    return name in _known_names() or _is_ignored(name)
 
 
 @cache
@@ -164,6 +185,5 @@ def _ignored_names() -> frozenset[str]:
 
 @cache
 def _known_names() -> frozenset[str]:
-    return (
-        _libpq_names() | _ignored_names() | {"schema", *_data()["search_paths"], *_data()["renamed"], *client_tls.NAMES}
-    )
+    others = {"schema", "socket", "socket_dir", *_data()["search_paths"], *_data()["renamed"], *client_tls.NAMES}
+    return _libpq_names() | _ignored_names() | others

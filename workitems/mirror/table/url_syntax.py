@@ -39,6 +39,7 @@ class Parts(NamedTuple):
     scheme: str
     place: dict[str, str]  # the role, password, host, port and database, under libpq's names
     query: list[tuple[str, str]]
+    written: list[tuple[str, str]]  # the query, also if libpq has merged it into `place`, where the last option wins
 
 
 def unwrapped(text: str) -> str:
@@ -81,24 +82,32 @@ def split(url: str, *, is_known: Callable[[str], bool]) -> Parts:
     """Split a URL, also one whose password is not encoded. `is_known` tells a parameter's name. Raises BadSyntax."""
     scheme = scheme_of(url)
     if parameters := as_libpq_reads(url):
-        return Parts(scheme, parameters, [])
+        return Parts(scheme, parameters, [], _libpq_query(url) if scheme else _pairs_of_keywords(url))
     if not url.isprintable():
         raise BadSyntax("has a line break or an invisible character.")
     if not scheme:
-        return Parts("", {}, _keywords(url))
+        keywords = _keywords(url)
+        return Parts("", {}, keywords, keywords)
     role, hosts, database, query = _sections(url.partition("://")[2])
-    pairs = [(unquote(name), value) for name, _, value in (pair.partition("=") for pair in query.split("&") if pair)]
+    pairs = _pairs(query)
     if scheme.startswith("jdbc:") and not role:  # its driver decodes the parameters as those of a form
         pairs = [(name, value.replace("+", " ")) for name, value in pairs]
     elif "@" in query and not all(is_known(name) for name, _ in pairs):  # then the password may end at that @
         raise BadSyntax(_IN_DOUBT)
     user, _, password = role.partition(":")
     place = {"user": user, "password": password, **servers_in(hosts), "dbname": database}
-    return Parts(
-        scheme,
-        {name: _decoded(value) for name, value in place.items() if value},
-        [(name, _decoded(value)) for name, value in pairs],
-    )
+    pairs = [(name, _decoded(value)) for name, value in pairs]
+    return Parts(scheme, {name: _decoded(value) for name, value in place.items() if value}, pairs, pairs)
+
+
+def _pairs(query: str) -> list[tuple[str, str]]:
+    return [(unquote(name), value) for name, _, value in (pair.partition("=") for pair in query.split("&") if pair)]
+
+
+def _libpq_query(url: str) -> list[tuple[str, str]]:
+    """Return the options of a URL that libpq reads. Its password ends at the first @, and may have a ?."""
+    query = re.sub("^[^@/]*@", "", url.partition("://")[2]).partition("?")[2]
+    return [(name.strip(), unquote(value.strip())) for name, value in _pairs(query)]
 
 
 def _sections(text: str) -> tuple[str, str, str, str]:
@@ -138,14 +147,17 @@ def _is_escape(run: str) -> bool:
 
 
 def _keywords(text: str) -> list[tuple[str, str]]:
-    found = list(_KEYWORD.finditer(text))
-    if not found or "".join(one[0] for one in found) != text:
+    if not text or "".join(one[0] for one in _KEYWORD.finditer(text)) != text:
         raise BadSyntax(MALFORMED)
-    return [(one[1], re.sub(r"\\(.)", r"\1", one[2] or one[3] or "")) for one in found]
+    return _pairs_of_keywords(text)
+
+
+def _pairs_of_keywords(text: str) -> list[tuple[str, str]]:
+    return [(one[1], re.sub(r"\\(.)", r"\1", one[2] or one[3] or "")) for one in _KEYWORD.finditer(text)]
 
 
 def as_url(parameters: Mapping[str, str]) -> str:
-    """Return a URL with these parameters, for a person to read. Leave secrets out of them."""
+    """Return a URL with these parameters, for a person to read. Secrets among them stand in its query."""
     query = dict(parameters)
     role = f"{quote(query.pop('user'), safe='')}@" if query.get("user") else ""
     server = ""
