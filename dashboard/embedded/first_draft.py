@@ -31,6 +31,7 @@ def offer_draft(source: Reads, names: Names, *, acts: bool, command: Callable[[S
     if not table:
         ((database,),) = source.read("SELECT current_database()::text")
         yield f"no table in the database {database} looks like a work table. Name yours by --table."
+        yield "If your queue has a database of its own, as in Rails 8, give the URL of that one."
         return
     listed = ", ".join(likely[:MOST_TABLES]) + f" and {len(likely) - MOST_TABLES} more" * (len(likely) > MOST_TABLES)
     tables = [f"Likely work tables: {printable(listed)}. --table chooses another."] * bool(likely)

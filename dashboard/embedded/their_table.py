@@ -12,12 +12,13 @@ from typing import Any, NamedTuple
 
 import psycopg
 
-from fencewatch.dashboard.embedded import url_schema
+from fencewatch.dashboard.embedded import queue_database, url_schema
 from fencewatch.dashboard.embedded.chosen_mapping import NamesLeftOut, check_names, require_grants, require_time_zone
 from fencewatch.dashboard.embedded.chosen_profile import Chosen, choose, is_spelling
 from fencewatch.dashboard.embedded.first_draft import POLICY_ERRORS, offer_draft
 from fencewatch.dashboard.embedded.table_notes import notes_on
 from fencewatch.workitems.mirror.profiles import built_in
+from fencewatch.workitems.mirror.profiles.drafting.draft_file import printable
 from fencewatch.workitems.mirror.profiles.mistakes import UnfitSchema, check_profile
 from fencewatch.workitems.mirror.scanning.reader import Reader
 from fencewatch.workitems.mirror.scanning.scan import Scan
@@ -27,6 +28,7 @@ from fencewatch.workitems.mirror.table.connection import CannotWatch, Source, ca
 from fencewatch.workitems.mirror.table.names import USUAL_TABLE, Names, names_of
 from fencewatch.workitems.mirror.table.profile import Description
 from fencewatch.workitems.mirror.table.table import Table, inspect
+from fencewatch.workitems.mirror.table.url_syntax import as_url
 from fencewatch.workitems.text.times import duration_in
 
 LONGEST_CLAIM_SECONDS = 300
@@ -126,6 +128,8 @@ class Given:
             given = self._in_schemas(source, sought, chosen) if stored is None or self.names.table else self
             if given is not self:
                 chosen = choose(given.profile, given.names, stored, folder=folder)
+            if stored is None and not (self.names.columns or self.names.states):
+                self._refuse_if_elsewhere(source, chosen.profile.table if chosen else given.names.table)
             table, notes = given._inspect(source, chosen, stored, acts=acts)
             return Checked(table, [*url_schema.note_on(table.name, schemas), *notes])
 
@@ -136,6 +140,19 @@ class Given:
             name = USUAL_TABLE
         table = url_schema.table_named(source, name, schemas) if name else url_schema.likeliest_table(source, schemas)
         return replace(self, names=replace(self.names, table=table), is_table_guessed=not name) if table else self
+
+    def _refuse_if_elsewhere(self, source: Source, table: str) -> None:
+        """Raise CannotWatch, with the command to run instead, if the queue is in another database of the server."""
+        if not (found := queue_database.find(source, table)):
+            return
+        flags = {"--profile": self.profile, "--table": self.names.table, "--time-zone": self.names.time_zone}
+        options = [word for flag, value in flags.items() if value for word in (flag, value)]
+        others = [(flag, value) for flag, value in self.others if flag != "--url"]
+        lines = ["the URL's database has no queue that Fencewatch knows."]
+        for address, finding in found:
+            command = replace(self, others=[*others, ("--url", as_url(address))])._command(options)
+            lines.append(f"{printable(finding)} To use that database, run:\n\n{command}\n")
+        raise CannotWatch("\n".join((*lines, "If your jobs are in the URL's database, name their table by --table.")))
 
     def _inspect(self, source: Source, chosen: Chosen | None, stored: Description | None, *, acts: bool) -> Checked:
         notes: list[str] = []
