@@ -15,11 +15,13 @@ from fencewatch.dashboard.templating.typed_times import MomentField, sent_time
 from fencewatch.workitems.features.reports.columns import (
     Columns,
     direction_question,
+    doubtful_letter,
     guessed,
     guessed_kinds,
     hash_of_value,
     learned_kinds,
     unused_directions,
+    with_letters,
 )
 from fencewatch.workitems.features.reports.lines import Covered
 from fencewatch.workitems.features.reports.provider_file import ENCODINGS, Described
@@ -81,6 +83,10 @@ class ColumnsForm(Form):
             ("minus", "A minus, or is a debit"),
         ],
     )
+    letter = forms.ChoiceField(
+        required=False,
+        choices=[("", "Choose …"), ("minus", "A debit: money left"), ("plus", "A credit: money came in")],
+    )
     time = _column("Time of the payment")
     date_order = forms.ChoiceField(
         label="Order of day and month",
@@ -128,6 +134,8 @@ class ColumnsForm(Form):
             names = " and ".join(f"“{described.headings[number]}”" for number in doubtful)
             no_side = (str(NO_SIDE), f"None: ignore {names}")
             fields["side"].choices = [("", "Choose …" if self.question else "None"), no_side, *numbers]
+        letter = doubtful_letter(described, columns)
+        fields["letter"].label, fields["letter"].initial = f"{letter.upper()} marks", columns.letters.get(letter)
         for name, value in self._statuses.items():
             first_choice = columns.meanings.get(hash_of_value(value)) or meaning_of(value, self.status_name)
             self._ask(name, value, {"": "Choose …", **MEANING_WORDS}, first_choice)
@@ -158,6 +166,11 @@ class ColumnsForm(Form):
         return [self[name] for name in self._kinds]
 
     @property
+    def letters(self) -> list[forms.BoundField]:
+        """The form field that asks whether a letter with two meanings marks a debit or a credit, if there is one."""
+        return [self["letter"]] if doubtful_letter(self.described, self.columns) else []
+
+    @property
     def asks_order(self) -> bool:
         """True if the report's dates are ambiguous between day-first and month-first."""
         times = (moment_of(text) for _, fields in self.described.first_rows for text in fields if not text.isdigit())
@@ -183,7 +196,7 @@ class ColumnsForm(Form):
             raise forms.ValidationError({"until": "Enter both times, the earlier one first, or none."})
         if not self.errors and (question := direction_question(self.described, self.chosen)):
             self.question = ""  # the error takes its place
-            raise forms.ValidationError({"side": question})
+            raise forms.ValidationError({"side" if self.chosen.side is None else "letter": question})
         return found
 
     @property
@@ -196,7 +209,10 @@ class ColumnsForm(Form):
             kinds={hash_of_value(value): found[name] for name, value in self._kinds.items()},
             proposed=[guess.status, guess.kind],
         )
-        return _with_answer(self.described, columns)
+        columns = _with_answer(self.described, columns)
+        if found["letter"] and (letter := doubtful_letter(self.described, columns)):
+            return replace(columns, letters={letter: found["letter"]})
+        return with_letters(self.described, columns)
 
     @property
     def covers(self) -> Covered | None:
@@ -243,10 +259,10 @@ def sent_form(described: Described, data: QueryDict) -> ColumnsForm:
     form = ColumnsForm(described, columns, data)
     has_statuses = data.get("values_of", "") == data.get("status", "") or columns.status is None
     # The question about directions depends on the meanings of values, for which `first` has no fields.
-    has_errors = first.errors.keys() - {"side"}
+    has_errors = first.errors.keys() - {"side", "letter"}
     if has_errors or (has_statuses and all(field.name in data for field in form.kinds)):
         return form
     again = ColumnsForm(described, columns, typed=data)
-    for field in (*(again.meanings if has_statuses else ()), *again.kinds):
+    for field in (*(again.meanings if has_statuses else ()), *again.kinds, *again.letters):
         field.field.initial = data.get(field.name) or field.field.initial
     return again

@@ -110,6 +110,32 @@ def test_letters_that_would_mean_the_opposite_in_a_file_with_only_one_of_them_gi
     assert unknown_directions(described, chosen) == sorted(values)
 
 
+@pytest.mark.parametrize("column", ["Direction D", "Sign d", "Direction D T", "Code D", "Signo C"])
+def test_a_letter_with_two_meanings_gives_no_sign_until_it_is_explained(column):
+    heading, letter, *others = column.split()
+    file, described = statement(heading, letter, letter, *others)
+    chosen = replace(guessed(described), side=2)
+    assert f"Does {letter.upper()} in the column “{heading}” mean" in direction_question(described, chosen)
+    assert read(file, described, chosen).signs[0] == NO_AMOUNT
+    for answer, sign in (("plus", PLUS), ("minus", MINUS)):
+        answered = replace(chosen, letters={letter.lower(): answer})
+        assert (read(file, described, answered).signs[0], direction_question(described, answered)) == (sign, "")
+
+
+@pytest.mark.parametrize(
+    ("column", "sign"),
+    [
+        *((column, MINUS) for column in ("D/C D", "CreditDebet D", "Sens D", "Direction DR", "Direction S")),
+        *((column, MINUS) for column in ("Direction D C", "Direction D A", "Cargo/Abono C")),
+        *((column, PLUS) for column in ("Direction C", "Deposit/Withdrawal D", "Signo C D")),
+    ],
+)
+def test_a_letter_that_its_heading_or_another_value_explains_is_not_asked_about(column, sign):
+    file, described = statement(*column.split())
+    columns = guessed(described)
+    assert (read(file, described, columns).signs[0], direction_question(described, columns)) == (sign, "")
+
+
 def test_a_dash_in_a_column_of_debit_amounts_is_no_debit():
     file, described = statement("Debit", "-", "-")
     assert list(read(file, described, Columns(key=1, amount=3, side=2)).signs) == [NO_AMOUNT, NO_AMOUNT]

@@ -4,7 +4,7 @@ import hashlib
 import re
 from array import array
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from functools import lru_cache, partial
 from itertools import batched
 from typing import IO, Any
@@ -75,12 +75,13 @@ class Columns:
     date_order: str = ""
     proposed: Sequence[int | None] = (None, None)  # the status and type columns guessed when the user chose
     not_sides: Sequence[int] = ()  # columns that look like directions, but mean something else by the user's word
+    letters: Mapping[str, str] = field(default_factory=dict)  # the side, from `SIGNS`, of a letter with two meanings
 
     @property
     def stored(self) -> dict[str, Any]:
         """The column mapping as JSON for storage. It contains no text from the uploaded report."""
-        # During a rolling upgrade, a dashboard of the previous release cannot open a mapping that has `not_sides`.
-        return {name: value for name, value in asdict(self).items() if value or name != "not_sides"}
+        # During a rolling upgrade, a dashboard of an earlier release cannot open a mapping that has these two.
+        return {name: value for name, value in asdict(self).items() if value or name not in ("not_sides", "letters")}
 
 
 def read(file: IO[bytes], described: Described, columns: Columns) -> Lines:
@@ -98,7 +99,7 @@ def lines_of(rows: Iterable[Row], described: Described, columns: Columns) -> Lin
     other_keys: list[tuple[int, bytes]] = []
     meanings: list[str] = []
     meaning = lru_cache(maxsize=4096)(partial(_meaning, described, columns))
-    sided = partial(_sided, "", {}) if columns.side is None else _sided_by(described, columns.side)
+    sided = partial(_sided, "", {}) if columns.side is None else _sided_by(described, columns.side, columns.letters)
     in_utc = columns.time is not None and "utc" in plain(described.headings[columns.time]).split()
     for some in batched(rows, BATCH_ROWS):  # column by column, which takes half the time
         some_numbers, lines = zip(*some, strict=True)
@@ -193,7 +194,11 @@ def unused_directions(described: Described, columns: Columns) -> list[int]:
 
 
 def direction_question(described: Described, columns: Columns) -> str:
-    """Return what the user must answer about unused columns of directions before any verdict, or an empty string."""
+    """Return what the user must answer about debits and credits before any verdict, or an empty string."""
+    if columns.side is not None:
+        letter = doubtful_letter(described, columns)
+        is_open = letter and letter not in columns.letters
+        return directions.question_on(letter, described.headings[columns.side]) if is_open else ""
     unanswered = [number for number in unused_directions(described, columns) if number not in columns.not_sides]
     if not unanswered:
         return ""
@@ -202,6 +207,24 @@ def direction_question(described: Described, columns: Columns) -> str:
         for number in unanswered
     )
     return f"Does the column {named} say debit or credit? If it does and is ignored, a refund counts as a payment."
+
+
+def doubtful_letter(described: Described, columns: Columns) -> str:
+    """Return the letter in the chosen column of directions whose side this report does not tell, or ""."""
+    if columns.side is None:
+        return ""
+    return directions.doubtful_letter(described.headings[columns.side], described.values[columns.side] or ())
+
+
+def with_letters(described: Described, columns: Columns) -> Columns:
+    """Add to a mapping the sides that this report shows for letters with two meanings. A later one may not show them."""
+    if columns.side is None or doubtful_letter(described, columns):
+        return columns
+    heading, values = described.headings[columns.side], described.values[columns.side] or ()
+    sides = {plain(value): side for value, side in directions.sides_in(heading, values).items()}
+    letters = directions.letters_with_two_meanings(heading, values)
+    shown = {letter: name for letter in letters for name, side in SIGNS.items() if sides.get(letter) == side}
+    return replace(columns, letters={**columns.letters, **shown})
 
 
 def unknown_directions(described: Described, columns: Columns) -> list[str]:
@@ -330,11 +353,14 @@ def _tells_directions_apart(described: Described, columns: Columns, column: int)
     return len(paying) < len(values) and len({sides.get(value, value.lower()) for value in paying}) < 2
 
 
-def _sided_by(described: Described, column: int) -> partial[int]:
+def _sided_by(described: Described, column: int, letters: Mapping[str, str]) -> partial[int]:
     heading, values = described.headings[column], described.values[column] or ()
     if directions.has_misleading_letters(heading, values):
         return partial(_sided, heading, dict.fromkeys(values, NO_AMOUNT))
-    return partial(_sided, heading, directions.sides_in(heading, values))
+    sides = directions.sides_in(heading, values)
+    if letter := directions.doubtful_letter(heading, values):
+        sides |= {value: SIGNS.get(letters.get(letter, ""), NO_AMOUNT) for value in values if plain(value) == letter}
+    return partial(_sided, heading, sides)
 
 
 def _sided(heading: str, sides: Mapping[str, int], sign: int, side: str) -> int:

@@ -19,7 +19,13 @@ from django.db.models import Count
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.features.reports import camt_file
 from fencewatch.workitems.features.reports.calls import call
-from fencewatch.workitems.features.reports.columns import Columns, direction_question, guessed, learned_kinds
+from fencewatch.workitems.features.reports.columns import (
+    Columns,
+    direction_question,
+    guessed,
+    learned_kinds,
+    with_letters,
+)
 from fencewatch.workitems.features.reports.known_items import (
     corrected_period,
     hits_among_payments,
@@ -128,7 +134,7 @@ def remembered(job_type: str, described: Described) -> Columns | None:
     each = zip((columns.status, columns.kind), (guess.status, guess.kind), columns.proposed, strict=True)
     has_more = any(chosen is None and now not in (None, then, columns.status) for chosen, now, then in each)
     learned = {} if columns.kind is None else learned_kinds(described, columns.kind)
-    return None if has_more else replace(columns, kinds={**learned, **columns.kinds})
+    return None if has_more else with_letters(described, replace(columns, kinds={**learned, **columns.kinds}))
 
 
 def _saved(job_type: str, described: Described) -> ReportColumns | None:

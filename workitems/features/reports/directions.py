@@ -55,6 +55,11 @@ _PAIRS = (
     _Pair("借方?|支出?|出金", "[贷貸]方?|收入?|入金"),
 )
 _USUAL_LETTERS = {"d": MINUS, "s": MINUS, "c": PLUS, "h": PLUS, "k": PLUS}
+# Two usual letters have a second meaning: the headings under which it is likely, and both meanings in words.
+_TWO_MEANINGS = {
+    "d": (r"\b(direction|sign)$", "a debit or a deposit"),
+    "c": (r"\b(signo|sentido)$", "a credit or a debit (cargo)"),
+}
 _SIGNS = {"+": PLUS, "-": MINUS, "−": MINUS, "–": MINUS}
 _FLAGS = dict.fromkeys(("true", "t", "yes", "y", "1"), True) | dict.fromkeys(("false", "f", "no", "n", "0"), False)
 _HEADING = re.compile(
@@ -93,6 +98,33 @@ def has_misleading_letters(heading: str, values: Collection[str]) -> bool:
         {debit, credit} <= letters and (_USUAL_LETTERS.get(debit) == PLUS or _USUAL_LETTERS.get(credit) == MINUS)
         for debit, credit in (pair.letters for pair in _PAIRS)
     )
+
+
+def doubtful_letter(heading: str, values: Collection[str]) -> str:
+    """Return the letter, in lower case, whose side neither the heading nor the column's other values tell, or "".
+
+    D alone under "Direction" may be a debit or a deposit. Beside C, it is a debit.
+    """
+    if len(set(sides_in(heading, values).values())) != 1:
+        return ""
+    return next(iter(letters_with_two_meanings(heading, values)), "")
+
+
+def letters_with_two_meanings(heading: str, values: Collection[str]) -> list[str]:
+    """Return the letters among a column's values, in lower case, that its heading does not explain."""
+    used = set(map(plain, values))
+    return [
+        letter
+        for letter, (headings, _) in _TWO_MEANINGS.items()
+        if letter in used
+        and not _pair_of(heading)
+        and (not is_heading(heading) or re.search(headings, _words(heading)))
+    ]
+
+
+def question_on(letter: str, heading: str) -> str:
+    """Return the question that settles a `doubtful_letter`."""
+    return f"Does {letter.upper()} in the column “{heading}” mean {_TWO_MEANINGS[letter][1]}?"
 
 
 def may_hold_directions(heading: str, values: Collection[str]) -> bool:

@@ -1,6 +1,7 @@
 """The page and the command ask about an unused column of debits and credits before they give a verdict."""
 
 import io
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,7 @@ from tests.factories.provider_files import provider_file, unknown_payments
 from tests.factories.report_pages import compare, findings, form_of, report_of, send
 
 QUESTION = "Does the column “Code” (C, D) say debit or credit?"
+OF_LETTER = "Does D in the column “Direction” mean a debit or a deposit?"
 
 
 @pytest.fixture
@@ -67,3 +69,39 @@ def test_a_mapping_of_an_earlier_release_is_kept_but_gives_no_verdict_until_the_
     compare(ada, asked, side="2")
     call_command(*command, stdout=(out := io.StringIO()))
     assert "Debits are marked in “Code”." in out.getvalue()
+
+
+def with_directions(keys: Mapping[str, str], **letters: str) -> bytes:
+    lines = [("2026-01-01+02:00", keys[name], letter, "12.50", "paid") for name, letter in letters.items()]
+    return provider_file(lines, headings=("Date", "Reference", "Direction", "Amount", "Status")).getvalue()
+
+
+def test_a_file_with_only_d_gives_no_verdict_until_the_user_says_what_d_means(
+    ada: Any, superuser: Any, tenants: tuple[str, str], tmp_path: Path
+) -> None:
+    only_d = with_directions(unknown_payments(superuser, tenants[0], "returned"), returned="D")
+    refused = compare(ada, send(ada, only_d), sign="minus")
+    assert (refused.status_code, findings(refused), text(refused).count(OF_LETTER)) == (422, {}, 1)
+    assert findings(compare(ada, refused, letter="plus")) == {"negative": 1}
+    again = send(ada, only_d)
+    assert findings(again) == {"negative": 1}
+    assert findings(compare(ada, ada.get(f"/reports/{report_of(again)}/?columns=change"), letter="minus")) == {
+        "happened": 1
+    }
+
+    superuser.execute("UPDATE report_columns SET chosen = chosen - 'letters'")  # as an earlier release has stored it
+    (file := tmp_path / "statement.csv").write_bytes(only_d)
+    with pytest.raises(CommandError, match=OF_LETTER):
+        call_command("report", str(file), "--job-type", "test.job")
+
+
+def test_an_earlier_file_with_both_letters_tells_what_d_means(
+    ada: Any, superuser: Any, tenants: tuple[str, str]
+) -> None:
+    keys = unknown_payments(superuser, tenants[0], "paid", "returned")
+    both = with_directions(keys, paid="D", returned="C")
+    compare(ada, send(ada, both), sign="minus")
+    assert findings(send(ada, with_directions(keys, paid="D")))["happened"] == 1
+    superuser.execute("UPDATE report_columns SET chosen = chosen - 'letters'")  # as an earlier release has stored it
+    send(ada, both)
+    assert findings(send(ada, with_directions(keys, paid="D")))["happened"] == 1
