@@ -174,7 +174,7 @@ class Person:
         """The names of all visible tenants, not only of those in `tenants`. Use it inside `operator_context`."""
         if len(self.tenants) < TENANTS_LISTED:
             return names_of_tenants(self.tenants)
-        return TenantNames(labels={bytes(row.tenant_digest): row.label for row in self._tenant_rows()})
+        return TenantNames.for_dashboard({bytes(row.tenant_digest): row.label for row in self._tenant_rows()})
 
     def labels(self, digests: Iterable[Buffer]) -> dict[bytes, str]:
         """Return these tenants' display names by digest, omitting erased ones. Call it inside `operator_context`."""
@@ -338,5 +338,5 @@ def tenant_of(digest: bytes, label: str) -> Tenant:
 
 
 def names_of_tenants(tenants: Iterable[Tenant]) -> TenantNames:
-    """Return the names by which a user can choose among these tenants."""
-    return TenantNames(labels={one.digest: "" if one.label == one.short else one.label for one in tenants})
+    """Return the names by which a user can choose among these tenants. Call it inside `operator_context`."""
+    return TenantNames.for_dashboard({one.digest: "" if one.label == one.short else one.label for one in tenants})

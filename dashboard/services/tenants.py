@@ -9,8 +9,11 @@ from fencewatch.workitems.queries.common.filter_row import DIGEST
 
 def tenant_named(caller: Caller, name: str) -> bytes:
     """Return the digest of the user's tenant with this label or digest. Raise NoSuchTenant unless there is just one."""
-    parts = caller.query_each(lambda person: person.tenant_names.labels).values()
-    return TenantNames(labels={digest: label for part in parts for digest, label in part.items()}).resolve(name)
+    parts = caller.query_each(lambda person: person.tenant_names).values()
+    return TenantNames(
+        labels={digest: label for part in parts for digest, label in part.labels.items()},
+        labelled_by_id={digest for part in parts for digest in part.labelled_by_id},
+    ).resolve(name)
 
 
 def digest_of(caller: Caller, name: str) -> bytes:

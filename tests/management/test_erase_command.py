@@ -11,7 +11,10 @@ from django.core.management.base import CommandError
 from django.db import connections
 
 from fencewatch.dashboard.people import tokens
+from fencewatch.workitems.db.tenancy import label_tenant
+from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.states import State
+from tests.factories.administrators import tenant_digest
 from tests.factories.items import add_job_type, enqueue, make_item
 from tests.factories.people import add_person
 
@@ -48,6 +51,19 @@ def test_a_list_of_ids_is_counted_and_then_erased(
     (erasure,) = re.findall(r"erase start (\S+)", shown)
     assert "State         under way" in run(people["udo"], "start", erasure, "--reason", "request 17")
     assert "grace-1" not in run(people["ute"], "record", erasure)
+
+
+def test_a_label_that_is_another_tenants_id_is_refused(tenants: tuple[str, str], superuser: Any) -> None:
+    north, south = tenants
+    label_tenant(tenant_id=north, label=south)  # as if the tenant with that id had appeared later
+    token = tokens.make(user=add_person("ada", None, role="auditor"), label="test", days=1)
+    digest = show(bytes(tenant_digest(north) or b""), prefix="tn")
+    for name in (south, f"“{south}” "):
+        with pytest.raises(CommandError, match=f"the label of {digest}, and the id of another tenant"):
+            run(token, "preview", name, "--everything")
+    assert superuser.execute("SELECT count(*) FROM erasure").fetchone() == (0,)
+    for name in (digest, f"{south} ({digest})"):
+        assert re.search(f"^Tenant +{digest}", run(token, "preview", name, "--everything"), re.MULTILINE)
 
 
 def test_ids_that_nobody_has_lead_to_no_next_step(people: dict[str, str], tmp_path: Path) -> None:

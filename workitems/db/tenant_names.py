@@ -1,9 +1,11 @@
 """Finds the tenant that a user has named. Commands, files, pages and the API all resolve names here."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Self
 
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.text.invisible import plain
@@ -26,6 +28,14 @@ class TenantNames:
 
     labels: Mapping[bytes, str]  # by digest; empty for a tenant without one
     ids: Mapping[str, bytes] = field(default_factory=dict)  # the dashboard's role cannot read them
+    labelled_by_id: Collection[bytes] = ()  # for that role: the tenants whose label is another one's id
+
+    @classmethod
+    def for_dashboard(cls, labels: Mapping[bytes, str]) -> Self:
+        """Collect the tenants with these `labels`, and ask the database which of the labels are also ids."""
+        query = "SELECT fencewatch.labelled_by_id(%b::bytea[])"
+        rows = fetch_all(query, [list(labels)], using=DASHBOARD) if len(labels) > 1 and any(labels.values()) else []
+        return cls(labels=labels, labelled_by_id={bytes(digest) for (digest,) in rows})
 
     @classmethod
     def of(cls, rows: Iterable[tuple[bytes, str, str | None]]) -> Self:
@@ -39,11 +49,11 @@ class TenantNames:
     def resolve(self, name: str) -> bytes:
         """Return the digest of the tenant with this id, label or digest. Raise NoSuchTenant or AmbiguousTenant.
 
-        An id always means its own tenant, even if another one has it as a label.
+        One tenant's label can be the id of another that appeared later. That name is ambiguous too.
         """
-        if name in self.ids:
-            return self.ids[name]
         found = self.printed_as(name)
+        if by_id := self.ids.get(name) or (found and self.ids.get(plain(name))):
+            found = list(dict.fromkeys([*found, by_id]))
         if len(found) > 1:
             shown = [self._words(digest) for digest in found[:CANDIDATES_SHOWN]]
             if len(found) > CANDIDATES_SHOWN:
@@ -51,6 +61,12 @@ class TenantNames:
             raise AmbiguousTenant(f"several tenants have this name: {', '.join(shown)}. Give the digest of one.")
         if not found:
             raise NoSuchTenant(f"there is no such tenant.{self._hint(name)}")
+        if found[0] in self.labelled_by_id and plain(name) == plain(self.labels[found[0]]):
+            # The other tenant's digest is not named, because that would reveal whose id this is.
+            raise AmbiguousTenant(
+                f"this name is the label of {show(found[0], prefix='tn')}, and the id of another tenant. Give the"
+                " digest of the one that you mean."
+            )
         return found[0]
 
     def printed_as(self, name: str) -> list[bytes]:

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from django.contrib.auth import get_user_model
 from django.core.management import CommandError, call_command
+from django.urls import reverse
 
 from fencewatch.workitems.db import known_names
 from fencewatch.workitems.db.tenancy import add_membership, label_tenant
@@ -53,8 +54,10 @@ def test_each_printed_name_means_its_tenant_also_when_it_is_pasted() -> None:
             names.resolve(name)
 
 
-def test_an_id_wins_over_a_label_and_a_shared_label_is_refused_with_its_candidates() -> None:
-    assert TenantNames.of([(ONE, "42", "17"), (OTHER, "", "42")]).resolve("42") == OTHER
+def test_a_label_that_another_tenant_has_as_its_id_or_label_is_refused_with_its_candidates() -> None:
+    for name in ("42", " 42"):
+        with pytest.raises(AmbiguousTenant, match=rf"42 \({short(ONE)}\), {short(OTHER)}"):
+            TenantNames.of([(ONE, "42", "17"), (OTHER, "", "42")]).resolve(name)
     with pytest.raises(AmbiguousTenant, match=rf"Shop \({short(ONE)}\), Shop \({short(OTHER)}\)"):
         TenantNames.of([(ONE, "Shop", "17"), (OTHER, "Shop", "42")]).resolve("Shop")
 
@@ -102,6 +105,21 @@ def test_a_tenants_name_is_not_taken_for_a_new_id_and_a_shared_label_gets_a_warn
     assert "has this name too" in run(f"tenant label {SOUTH} North")[1]
     with pytest.raises(CommandError, match=f"several tenants have this name: .*{short(north)}"):
         run("tenant rotate-key North --reason why")
+
+
+def test_a_label_that_is_another_tenants_id_is_refused_by_commands_pages_and_the_api(
+    north: bytes, superuser: Any
+) -> None:
+    label_tenant(tenant_id=NORTH, label=SOUTH)  # as if the tenant with that id had appeared later
+    user = add_person("ada", None, role="auditor")
+    with pytest.raises(CommandError, match="several tenants have this name"):
+        run(f"member add ada operator --tenant {SOUTH}")
+    client, why = signed_in(user), "the id of another tenant"
+    assert why in words(client.get("/work/", {"tenant": SOUTH}))
+    assert why in words(client.post(reverse("place-hold"), {"tenant": SOUTH, "reason": "a dispute"}, follow=True))
+    assert why in api_of(user).get("items", tenant=SOUTH).text
+    seen_alone = signed_in(add_person("olga", NORTH)).get("/work/", {"tenant": SOUTH})
+    assert seen_alone["Location"] == f"/work/?tenant={north.hex()}", "a hidden tenant makes no name ambiguous"
 
 
 def test_new_accounts_are_made_all_or_none_with_passwords_that_work(north: bytes, superuser: Any) -> None:

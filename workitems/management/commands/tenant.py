@@ -173,7 +173,7 @@ class Command(PlainCommand):
 
 
 def _require_unused(tenant_id: str) -> None:
-    """Refuse a new id under which another tenant is printed. That name would then mean the new tenant."""
+    """Refuse a new id under which another tenant is printed. That name would then mean neither of them."""
     names, _ = tenant_names()
     if tenant_id not in names.ids and (others := names.printed_as(tenant_id)):
         raise CommandError(
@@ -183,7 +183,7 @@ def _require_unused(tenant_id: str) -> None:
 
 
 def _require_no_other_id(label: str, *, of: str) -> None:
-    """Refuse a label that is another tenant's id. `erase` knows no ids, so it would take that id for this tenant."""
+    """Refuse a label that is another tenant's id. That name would then mean neither of them."""
     names, _ = tenant_names()
     others = (digest for tenant_id, digest in names.ids.items() if tenant_id != of and plain(tenant_id) == plain(label))
     if label and (other := next(others, None)):

@@ -137,6 +137,17 @@ CREATE OR REPLACE FUNCTION fencewatch.cause_hash(state text, job_type text, beca
 LANGUAGE sql STABLE PARALLEL SAFE
 RETURN substr(sha256(convert_to(ARRAY[state, job_type, because, fault]::text, 'UTF8')), 1, 16);
 
+-- Return those of the given tenants whose label is the id of another of them. The dashboard refuses such a name, and
+-- its role cannot read ids.
+CREATE OR REPLACE FUNCTION fencewatch.labelled_by_id(among bytea[]) RETURNS SETOF bytea
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT t.tenant_digest
+      FROM fencewatch.tenant t JOIN fencewatch.tenant other ON other.tenant_id = t.label
+     WHERE t.tenant_digest IN (SELECT unnest(among)) AND other.tenant_digest IN (SELECT unnest(among))
+       AND (SELECT fencewatch.context_user()) IS NOT NULL
+$$;
+
+GRANT EXECUTE ON FUNCTION fencewatch.labelled_by_id TO fencewatch_web;
 GRANT EXECUTE ON FUNCTION fencewatch.page_clock, fencewatch.served_beside(text), fencewatch.cause_hash(text, text, text,
     text) TO fencewatch_web;
 GRANT EXECUTE ON FUNCTION fencewatch.page_clock TO fencewatch_keeping;
