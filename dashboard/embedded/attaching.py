@@ -233,6 +233,12 @@ class Attach:
             if self.url:
                 raise
             self.say(f"{error} So other commands and later starts need the same variables.")
+            return
+        if theirs.url != theirs.stored and "password" in theirs.address:
+            self.say(
+                f"\nYour database's URL, with its password, is kept in {environment_file.path()}, which only your"
+                " user may read. `fencewatch backup create` leaves the password out."
+            )
 
     def _check(self, theirs: TheirUrl, changes: dict[str, str], *, stored: Description | None) -> Checked | None:
         """Check the team's table and the configured files. Return None if a table that is attached is out of reach.

@@ -51,6 +51,7 @@ class Manifest(_Header):
     files: list[Name]
     places: dict[str, Name]  # for each setting that names a file or folder, where a restore puts that
     notes: list[str]  # about what the backup lacks
+    passwords: list[str] = []  # libpq's names of the secrets that were taken out of the application's URL
 
 
 @contextlib.contextmanager

@@ -4,12 +4,12 @@ import contextlib
 import os
 import shlex
 import zipfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from datetime import UTC
 from pathlib import Path
 
 from fencewatch.dashboard.embedded import LASTING_DATABASE, lasting_database, own_urls, their_table
-from fencewatch.dashboard.embedded.backups import archive, dumping, durable
+from fencewatch.dashboard.embedded.backups import archive, dumping, durable, passwords
 from fencewatch.dashboard.embedded.backups.named_files import JOB_TYPES, PUBLISH, NamedFiles
 from fencewatch.dashboard.embedded.serving import Say
 from fencewatch.dashboard.embedded.their_url import TheirUrl, place
@@ -25,6 +25,7 @@ from fencewatch.workitems.features.project.environment_lines import (
     is_earlier_heading,
     lines_of,
     spelled,
+    variables_of,
 )
 from fencewatch.workitems.features.project.urls import OWNER
 from fencewatch.workitems.features.setup.setup import CONTEXT_KEY, SECRET_KEY
@@ -57,21 +58,27 @@ def create(file: Path, *, admin_url: str | None, say: Say) -> None:
     lasting_database.require_whole(folder)
     own_urls.require_same_installation(environment_file.read(), _exported(), say=say)
     variables = _variables()
-    variables[ATTACHED], notes = their_url(admin_url, database=urls.parts(variables[OWNER]).get("dbname"))
-    files = NamedFiles(folder, {name: value for name, value in variables.items() if name not in _LEFT_OUT})
-    files.notes += [*notes, *_about_environment(variables)]
+    url, notes = their_url()
+    variables[ATTACHED], secrets = passwords.taken_from(url)
+    text, omitted = _as_text({name: variables[name] for name in variables if name not in _LEFT_OUT}, secrets.values())
+    files = NamedFiles(folder, variables_of(text))
+    files.notes += [*notes, *omitted, *_about_environment(variables)]
     with lasting_database.explained("no backup was made"):
         if not file.absolute().parent.is_dir():
             raise FencewatchError(f"the folder {file.parent} does not exist.")
         seals = files.seals()
         with _reader(variables, admin_url) as at, dumping.snapshot(at) as snapshot:
             manifest = _manifest(snapshot, files, seals=seals, prefix=role_names.prefix(variables))
+            # An exported URL may get its password from a PGPASSWORD that this shell lacks.
+            manifest.passwords = list(secrets) or ([] if ATTACHED in environment_file.read() else ["password"])
             _require_replaceable(file, manifest, owner_url=_variables()[OWNER])  # an embedded port may have changed
-            _write(file, manifest, snapshot, files)
+            _write(file, manifest, snapshot, files, variables=text)
     held = ", ".join(["the database", "the settings and keys", *manifest.places.values()])
     say(f"Wrote {file} ({file.stat().st_size / 1e6:,.1f} MB) as of {manifest.made_at}, with {held}.")
     for note in manifest.notes:
         say(f"  note: {note}")
+    if manifest.passwords:
+        say("It leaves out the password of your application's database. A restore asks for that.")
     say(f"Keep it private. To restore it, in an empty folder: fencewatch backup restore {shlex.quote(file.name)}")
 
 
@@ -113,21 +120,14 @@ def _variables() -> dict[str, str]:
     return variables
 
 
-def their_url(admin_url: str | None, *, database: str | None) -> tuple[str, list[str]]:
+def their_url() -> tuple[str, list[str]]:
     """Return the table's URL for the backup, and notes on it. A stored one comes first: a start has proved it."""
     stored = environment_file.read().get(ATTACHED)
     exported = environment.text(ATTACHED) if ATTACHED in environment.EXPORTED else None
     if stored:
         ignored = f"The backup has the {ATTACHED} of {environment_file.path()}. The exported one leads elsewhere."
         return stored, [ignored] if exported and place(exported) != place(stored) else []
-    libpq = their_table.libpq_variables()
-    if admin_url and "password" not in place_of(admin_url, database=database):
-        libpq.pop("password", None)  # it is that role's
-    chosen = TheirUrl.choose(flag=None, exported=exported, stored=None, libpq=libpq)
-    if not environment_file.can_hold(chosen.url):
-        raise FencewatchError("a backup cannot hold PGPASSWORD or a similar variable that is not one line of text.")
-    lacking = "The backup has no password for your table. PGPASSWORD counts as that only if --admin-url has its own."
-    return chosen.url, [] if "password" in chosen.address else [lacking]
+    return TheirUrl.choose(flag=None, exported=exported, stored=None, libpq=their_table.libpq_variables()).url, []
 
 
 @contextlib.contextmanager
@@ -195,11 +195,13 @@ def _require_replaceable(file: Path, manifest: archive.Manifest, *, owner_url: s
             )
 
 
-def _write(file: Path, manifest: archive.Manifest, snapshot: dumping.Snapshot, files: NamedFiles) -> None:
+def _write(
+    file: Path, manifest: archive.Manifest, snapshot: dumping.Snapshot, files: NamedFiles, *, variables: str
+) -> None:
     with durable.replacing(file.resolve()) as new:
         with zipfile.ZipFile(new, "w", zipfile.ZIP_DEFLATED, compresslevel=3) as packed:
             packed.writestr(archive.MANIFEST, manifest.model_dump_json(indent=1))
-            packed.writestr(archive.VARIABLES, _as_text(files.variables))
+            packed.writestr(archive.VARIABLES, variables)
             for name, path in files.paths.items():
                 packed.writestr(archive.FILES + name, path.read_bytes())
             with packed.open(archive.DUMP, "w", force_zip64=True) as dump:
@@ -208,13 +210,24 @@ def _write(file: Path, manifest: archive.Manifest, snapshot: dumping.Snapshot, f
             pass  # which has read it back
 
 
-def _as_text(variables: Mapping[str, str]) -> str:
-    """Return a fencewatch.env with `variables`, and with the comments and other programs' lines of the present one."""
+def _as_text(variables: Mapping[str, str], secrets: Collection[str]) -> tuple[str, list[str]]:
+    """Return a fencewatch.env with `variables`, and with the comments and other programs' lines of the present one.
+
+    A line that the user has added is left out if it has a database password, such as one of the `secrets`. The second
+    result has a note on those lines.
+    """
     file = environment_file.path()
-    kept = [
-        str(line)
+    lines = [(name, f"{name}={spelled(value)}\n") for name, value in variables.items()]
+    lines += [(name, f"# {name}={spelled(value)}\n") for name, value in _overridden_keys(variables).items()]
+    lines += [
+        (line.name, str(line))
         for line in lines_of(read_private(file) if file.exists() else "")
         if not (line.name.startswith(PREFIX) or line.before == HEADING or is_earlier_heading(line))
     ]
-    kept = [f"# {name}={spelled(value)}\n" for name, value in _overridden_keys(variables).items()] + kept
-    return "".join([f"{HEADING}\n", *(f"{name}={spelled(value)}\n" for name, value in variables.items()), *kept])
+    settings = {PREFIX + name for name in unknown_settings.KNOWN}
+    omitted = {
+        line: name or "a comment" for name, line in lines if name not in settings and passwords.is_in(line, secrets)
+    }
+    text = "".join([f"{HEADING}\n", *(line for _, line in lines if line not in omitted)])
+    named = ", ".join(dict.fromkeys(omitted.values()))
+    return text, [f"These lines of {file.name} hold a password, so they are left out: {named}."] if named else []

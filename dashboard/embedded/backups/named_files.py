@@ -6,12 +6,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from psycopg.conninfo import make_conninfo
-
 from fencewatch.workitems.features.foreign.toml_file import BadFile, Table
 from fencewatch.workitems.features.setup.setup_steps import ATTACHED
 from fencewatch.workitems.mirror.profiles.profile_file import built_in_names
 from fencewatch.workitems.mirror.table.connection import parse_url
+from fencewatch.workitems.mirror.table.url_syntax import as_url
 
 PROFILE = "profile"  # its path is in the database
 JOB_TYPES, PUBLISH, KEY_FILE = "FENCEWATCH_JOB_TYPES", "FENCEWATCH_AUDIT_PUBLISH", "FENCEWATCH_AUDIT_KEY_FILE"
@@ -36,7 +35,7 @@ class NamedFiles:
             self._add(PROFILE, self._path(str(self.folder / profile)))
         for name, value in parse_url(self.variables[ATTACHED]).items():
             if name in _OF_URL and value not in ("", "system"):
-                self._add(name, self._path(value))
+                self._add_unless_key(name, self._path(value))
         for name in (NOTICES, MESSAGES):
             if self.variables.get(name):
                 self._add(name, self._path(self.variables[name]))
@@ -70,6 +69,13 @@ class NamedFiles:
 
     def _path(self, value: str) -> Path:
         return Path(os.path.abspath(value if os.path.exists(value) else self.folder / value))
+
+    def _add_unless_key(self, setting: str, path: Path) -> None:
+        """Add a file of the application's URL. A client's key is left out, because it serves as a password."""
+        if setting == "sslkey" or (path.is_file() and b"PRIVATE KEY" in path.read_bytes()):
+            self.notes.append(f"{path} ({setting}) is a key to your database, so it is left out. Keep your own copy.")
+        else:
+            self._add(setting, path)
 
     def _add(self, setting: str, path: Path, *, beside: Iterable[Path] = ()) -> None:
         """Add what a setting names. The files `beside` it keep their places relative to it."""
@@ -116,5 +122,5 @@ def relocated(variables: Mapping[str, str], places: Mapping[str, str], *, folder
     paths = {setting: str((folder if setting == PUBLISH else base) / name) for setting, name in places.items()}
     changed = {name: paths.get(name, value) for name, value in variables.items()}
     if of_url := {name: paths[name] for name in _OF_URL if name in paths}:
-        changed[ATTACHED] = make_conninfo(variables[ATTACHED], **of_url)
+        changed[ATTACHED] = as_url(parse_url(variables[ATTACHED]) | of_url)
     return changed

@@ -17,7 +17,7 @@ from typing import Any
 import psycopg
 
 from fencewatch.dashboard.embedded import LASTING_DATABASE, lasting_database, postgres
-from fencewatch.dashboard.embedded.backups import archive, durable, loading, named_files, trial
+from fencewatch.dashboard.embedded.backups import archive, durable, loading, named_files, passwords, trial
 from fencewatch.dashboard.embedded.backups.named_files import OUTSIDE, PROFILE, PUBLISH
 from fencewatch.dashboard.embedded.installation import FENCEWATCH, locked
 from fencewatch.dashboard.embedded.lasting_database import UNFINISHED
@@ -29,7 +29,9 @@ from fencewatch.workitems.features.project import database_setup, environment_fi
 from fencewatch.workitems.features.project.environment_lines import PREFIX, lines_of, spelled, variables_of
 from fencewatch.workitems.features.project.restoring import BACKUP_ROLE
 from fencewatch.workitems.features.setup.setup_mirror import DATA
-from fencewatch.workitems.features.setup.setup_steps import place_of
+from fencewatch.workitems.features.setup.setup_steps import ATTACHED, place_of
+from fencewatch.workitems.mirror.table.connection import parse_url
+from fencewatch.workitems.mirror.table.url_syntax import as_url
 
 NEXT = """
 This copy changes no row until you let it. To try it beside the original, on its own port and without notifications:
@@ -70,6 +72,8 @@ def restore(file: Path, *, admin_url: str | None, say: Say) -> None:
     say(f"Restored the installation as of {manifest.made_at}.")
     for note in manifest.notes:
         say(f"  note: {note}")
+    if missing := [name for name in manifest.passwords if name not in parse_url(environment_file.read()[ATTACHED])]:
+        say(f"  note: {passwords.how_to_add(missing)}")
     if stale := [name for name, value in environment_file.read().items() if os.environ.get(name, value) != value]:
         say(f"  note: remove these from the environment, which beats {environment_file.path()}: {', '.join(stale)}")
     say(NEXT.format(trial=trial.command(environment_file.read(), folder=folder)))
@@ -84,11 +88,13 @@ class _Restore:
 
     def run(self, at: Mapping[str, str] | None) -> None:
         self._require_room()
+        text = self.packed.read(archive.VARIABLES).decode()
+        secrets = passwords.ask_for(self.manifest.passwords, variables_of(text).get(ATTACHED, ""), administrator=at)
         self._erase_data()
         with contextlib.nullcontext(at) if at else self._embedded() as administrator:
             addresses = self._load(administrator)
             self._upgrade(addresses)
-        self._write_files(addresses)
+        self._write_files(text, addresses, secrets)
         (self.folder / UNFINISHED).unlink(missing_ok=True)
         durable.sync_folder(self.folder)
 
@@ -181,7 +187,8 @@ class _Restore:
         if done.returncode:
             raise FencewatchError(f"the restored tables could not be upgraded: {done.stderr.strip()[-1000:]}")
 
-    def _write_files(self, addresses: Mapping[str, str]) -> None:
+    def _write_files(self, text: str, addresses: Mapping[str, str], secrets: Mapping[str, str]) -> None:
+        """Write the backup's files, and its fencewatch.env, `text`, with the new roles and the application's secrets."""
         places, names = dict(self.manifest.places), self.manifest.files
         if store := self._surviving_store():
             names = [name for name in names if not self._is_seal(name)]
@@ -192,8 +199,9 @@ class _Restore:
             self.say(f"  note: seals are published to {places[PUBLISH]}. Copy later ones there, if any have survived.")
         for name in names:
             durable.write(self.folder / name, self._content(name))
-        text = self.packed.read(archive.VARIABLES).decode()
         variables = named_files.relocated(variables_of(text), places, folder=self.folder) | dict(addresses)
+        if secrets:
+            variables[ATTACHED] = as_url({**parse_url(variables[ATTACHED]), **secrets})
         heading, *others = (str(line) for line in lines_of(text) if not line.name.startswith(PREFIX))
         ours = (f"{name}={spelled(value)}\n" for name, value in variables.items())
         durable.write(environment_file.path().absolute(), "".join([heading, *ours, *others]).encode())

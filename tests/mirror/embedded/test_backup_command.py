@@ -9,6 +9,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import zipfile
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -25,6 +26,7 @@ from fencewatch.dashboard.embedded.postgres import Postgres, erase_postgres, sta
 from fencewatch.demo.servers import free_port
 from fencewatch.workitems.features.audit.signing_keys import make_key, write_key
 from fencewatch.workitems.features.setup.setup_steps import ATTACHED
+from fencewatch.workitems.mirror.table.connection import parse_url
 from tests.factories.plain_table import KEY, TABLE
 from tests.factories.second_factor import CODE, SET_UP, key_on
 from tests.fixtures.attach_folder import Folder, User
@@ -71,6 +73,7 @@ class Original:
     token: str
     second_factor: pyotp.TOTP  # of ben
     kept: list[Any]
+    first_start: str  # what it printed
 
 
 @pytest.fixture(scope="module")
@@ -103,6 +106,8 @@ def original(server: Postgres, new_folder: NewFolder) -> Original:
     exported |= {"FENCEWATCH_SEAL_EVERY_SECONDS": "1", "FENCEWATCH_PUBLISH_EVERY_SECONDS": "1"}
     write_key(outside / "audit.key", make_key("test"))
     running = folder.attach(f"--url={url}", "--user=ada", "--user=ben", f"--profile={outside}/profile.toml", **exported)
+    with folder.file.open("a") as file:
+        file.write(f"# was {url}\nDATABASE_URL={url}\nSTRIPE_KEY=sk_1\n")
     token, ada, page = folder.token("ada", running.passwords["ada"]), running.user("ada"), folder.page("stalled")
     ben = running.user("ben")
     second_factor = pyotp.TOTP(key_on(ben.client.get(SET_UP)))
@@ -120,7 +125,13 @@ def original(server: Postgres, new_folder: NewFolder) -> Original:
     running.stop()
     shutil.rmtree(outside)
     return Original(
-        folder=folder, backup=backup, passwords=running.passwords, token=token, second_factor=second_factor, kept=kept
+        folder=folder,
+        backup=backup,
+        passwords=running.passwords,
+        token=token,
+        second_factor=second_factor,
+        kept=kept,
+        first_start=running.said,
     )
 
 
@@ -168,7 +179,7 @@ def test_a_move_to_a_server_and_back_keeps_everything_and_suspends_actions_until
     assert "is not finished" in moved.refusal("attach")
     on_server = dict.fromkeys((ATTACHED, "FENCEWATCH_OWNER_DATABASE_URL"), server.url(database="shop"))
     assert "is not finished" in moved.refusal("attach", **on_server)
-    moved.run("backup", "restore", original.backup, target, PATH="")
+    assert "PGPASSWORD=" in moved.run("backup", "restore", original.backup, target, PATH="")
     assert "has a schema fencewatch" in back.refusal("backup", "restore", original.backup, target)
 
     variables = moved.variables | OF_SERVICE | {"FENCEWATCH_ENV_FILE": "none.env"}
@@ -189,7 +200,7 @@ def test_a_move_to_a_server_and_back_keeps_everything_and_suspends_actions_until
 
     restored = back.variables
     back.exported = dict(word.split("=") for word in re.sub(r":\d+", f":{free_port()}", trial).split())
-    running = back.attach()
+    running = back.attach(PGPASSWORD=server.password)
     assert all(back.variables[name] == restored[name] for name in back.exported)
     assert "missing" not in running.said
     ada, ben = (running.user(*one) for one in original.passwords.items())
@@ -225,6 +236,20 @@ def test_an_exported_url_that_replaces_an_unreachable_url_is_announced(server: P
     assert server.password not in line
 
 
+def test_a_backup_lacks_the_password_of_the_applications_database_and_a_restore_takes_it(
+    original: Original, server: Postgres, new_folder: NewFolder
+) -> None:
+    with zipfile.ZipFile(original.backup) as packed:
+        members = {name: packed.read(name) for name in packed.namelist()}
+    assert [name for name, content in members.items() if server.password.encode() in content] == []
+    assert (b"STRIPE_KEY=sk_1" in members["fencewatch.env"], b"COPY" in members["database.sql"]) == (True, True)
+    assert "with its password, is kept in fencewatch.env" in original.first_start
+
+    said = (folder := new_folder()).run("backup", "restore", original.backup, PGPASSWORD=server.password)
+    assert parse_url(folder.variables[ATTACHED]) == parse_url(original.folder.variables[ATTACHED])
+    assert ("Restored" in said, "PGPASSWORD=" in said, server.password in said) == (True, False, False)
+
+
 def test_neither_backup_nor_restore_destroys_existing_files(original: Original) -> None:
     folder, earlier = original.folder, original.folder.path / "nightly.zip"
     shutil.copy(original.backup, earlier)
@@ -256,7 +281,7 @@ def test_a_restore_that_is_killed_at_any_write_can_be_repeated(
     assert step > 5
     assert "Epoch 2 has begun" in folder.run("restored")
     assert sorted({*folder.names} - {"fencewatch.mark"}) == first.names
-    running = folder.attach()
+    running = folder.attach(PGPASSWORD=server.password)
     running.user("ada", original.passwords["ada"])
     folder.run("audit", "verify", "--published=seals")
     folder.run("doctor")
@@ -274,6 +299,19 @@ def test_the_folder_of_an_earlier_release_is_backed_up_and_upgraded(
     page = old.page("unknown")
     running.stop()
     old.run("backup", "create", "b.zip")
-    assert "up to date" in new.run("backup", "restore", str(old.path / "b.zip"))
+    assert "up to date" in new.run("backup", "restore", str(old.path / "b.zip"), PGPASSWORD=server.password)
     new.run("restored")
     assert "Unknown" in new.attach().user("ada", running.passwords["ada"]).text(page)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("commit", ["035e50c7", "1da28e7c"], ids=["format 5", "format 6"])
+def test_a_backup_that_an_earlier_release_made_is_restored_with_its_password(
+    server: Postgres, new_folder: NewFolder, commit: str
+) -> None:
+    old, new = new_folder(), new_folder()
+    old.exported = {"PYTHONPATH": str(code_of(commit) / "deploy/package")}
+    old.attach("--url", server.url(database="shop"), "--user=ada").stop()
+    old.run("backup", "create", "b.zip")
+    assert "PGPASSWORD" not in new.run("backup", "restore", str(old.path / "b.zip"))
+    assert "Attached to public.work_item" in new.attach().said

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 from django.core.management import CommandError, call_command
 
-from fencewatch.dashboard.embedded.backups import archive, creating, durable, trial
+from fencewatch.dashboard.embedded.backups import archive, creating, durable, passwords, trial
 from fencewatch.dashboard.embedded.backups.named_files import JOB_TYPES, NOTICES, PUBLISH, NamedFiles, relocated
-from fencewatch.workitems.conf import environment
+from fencewatch.dashboard.people import prompts
 from fencewatch.workitems.db.guards.versions import SCHEMA
 from fencewatch.workitems.features.project import environment_file, urls
 from fencewatch.workitems.features.project.environment_lines import variables_of
@@ -74,7 +74,7 @@ def test_a_backup_keeps_a_stored_key_that_an_exported_key_overrides(tmp_path: Pa
     environment_file.write(stored := {"FENCEWATCH_SECRET_KEY": "stored", "FENCEWATCH_CONTEXT_KEY": "same"})
     variables = stored | {"FENCEWATCH_SECRET_KEY": "stray"}
     assert "The exported FENCEWATCH_SECRET_KEY differs" in " ".join(creating._about_environment(variables))
-    text = creating._as_text(variables)
+    text, _ = creating._as_text(variables, [])
     assert variables_of(text) == variables
     assert [line for line in text.splitlines() if line.startswith("# FENCEWATCH")] == ["# FENCEWATCH_SECRET_KEY=stored"]
 
@@ -116,16 +116,62 @@ def test_a_backup_leaves_out_a_seal_that_is_newer_than_its_dump(tmp_path: Path) 
     assert list(files.paths) == names[:2]
 
 
-@pytest.mark.parametrize(("admin", "password"), [("nightly:own", "sesame"), ("nightly", None)])
-def test_an_exported_url_gets_pgpassword_unless_that_is_the_administrators(
-    admin: str, password: str | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    "url",
+    [
+        "postgresql://ops:ses%40me@db/shop?sslmode=verify-full&sslpassword=open",
+        "postgresql://ops@db/shop?password=ses%40me&sslmode=verify-full&ssl=true&sslpassword=open",
+        "host=db user=ops dbname=shop password='ses@me' sslpassword=open sslmode=verify-full",
+    ],
+)
+def test_each_spelling_of_a_password_is_taken_out_of_the_url(url: str) -> None:
+    secrets = {"password": "ses@me", "sslpassword": "open"}
+    assert passwords.taken_from(url) == ("postgresql://ops@db/shop?sslmode=verify-full", secrets)
+
+
+def test_a_backup_leaves_out_added_lines_that_have_a_database_password(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("FENCEWATCH_ENV_FILE", str(file := tmp_path / "fencewatch.env"))
+    environment_file.write({"FENCEWATCH_URL": "http://ses@me"})
+    others = (
+        "PGPASSWORD=older",
+        "DB_PASS=ses@me",
+        "# ops:ses%40me",
+        "APP=ecto://app:wider@db/shop",
+        "KEY=sk_1",
+        "# hi",
+    )
+    file.write_text(file.read_text() + "\n".join(others))
+    variables = environment_file.read() | {"FENCEWATCH_SHOP": "postgresql://lookups:third@db/shop"}
+    text, (note,) = creating._as_text(variables, ["ses@me"])
+    assert text.splitlines()[1:] == ["FENCEWATCH_URL=http://ses@me", "KEY=sk_1", "# hi"]
+    assert note.endswith("FENCEWATCH_SHOP, PGPASSWORD, DB_PASS, a comment, APP.")
+
+
+def test_a_backup_leaves_out_the_key_of_a_client_certificate(tmp_path: Path) -> None:
+    for name, content in {"ca.pem": "CA", "both.pem": "-----BEGIN PRIVATE KEY-----", "key.der": "0"}.items():
+        (tmp_path / name).write_text(content)
+    files = NamedFiles(tmp_path, {ATTACHED: "postgresql://db/shop?sslrootcert=ca.pem&sslcert=both.pem&sslkey=key.der"})
+    files.add_configuration(profile="")
+    assert (list(files.paths), len(files.notes)) == (["ca.pem"], 2)
+
+
+@pytest.mark.parametrize(
+    ("administrator", "is_terminal", "given"),
+    [
+        (None, False, {"password": "exported"}),
+        ({"password": "own"}, True, {"password": "exported", "sslpassword": "typed"}),
+        ({"user": "admin"}, True, {"password": "typed", "sslpassword": "typed"}),
+        ({"user": "admin"}, False, {}),
+    ],
+)
+def test_a_restore_takes_pgpassword_unless_it_is_the_administrators_and_asks_only_at_a_terminal(
+    administrator: dict[str, str] | None, is_terminal: bool, given: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("FENCEWATCH_ENV_FILE", str(tmp_path / "none.env"))
-    monkeypatch.setenv(ATTACHED, "postgresql://ops@db/shop")
-    monkeypatch.setenv("PGPASSWORD", "sesame")
-    monkeypatch.setattr(environment, "EXPORTED", {ATTACHED})
-    url, notes = creating.their_url(f"postgresql://{admin}@db/own", database="own")
-    assert (urls.parts(url).get("password"), bool(notes)) == (password, not password)
+    monkeypatch.setenv("PGPASSWORD", "exported")
+    monkeypatch.setattr("sys.stdin.isatty", lambda: is_terminal)
+    monkeypatch.setattr(prompts, "getpass", lambda prompt: "typed" if "shop on db" in prompt else "")
+    names = ["password", "sslpassword"]
+    assert passwords.ask_for(names, "postgresql://ops@db/shop", administrator=administrator) == given
 
 
 def test_a_trial_of_a_backup_publishes_seals_only_into_its_own_folder(

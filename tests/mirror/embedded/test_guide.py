@@ -5,6 +5,7 @@ import signal
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 from playwright.sync_api import Page, expect
@@ -140,7 +141,7 @@ def test_the_guide_leads_to_one_effect_for_each_operation(
     # What follows runs on a restored backup, with the index and the lookups.
     team.folder = team.folder.with_name("restored")
     team.folder.mkdir()
-    team.start(RESTORE).finish()
+    team.start(RESTORE, PGPASSWORD=urlsplit(team.urls["ops"]).password or "").finish()
     team.start(LET_ACT).finish()
     team.app.execute(INDEX.encode())
     save_file(TEXT, team)

@@ -108,7 +108,7 @@ def test_digests_users_and_audit_log_survive_a_move_to_a_server_behind_nginx(sho
         if backup.process.poll() is not None:
             break
     assert backup.process.wait(WAIT_SECONDS) == 0
-    host.run(command(r"backup restore \S+$"), trial.path)
+    host.run("PGPASSWORD=PASSWORD " + command(r"backup restore \S+$"), trial.path)
     copy = host.start(f"fencewatch attach --port {servers.free_port()}", trial.path).ready()
     host.run("fencewatch audit verify", trial.path)
     assert "fencewatch restored" in copy.user("ben", first.passwords["ben"]).text(page)
@@ -122,7 +122,7 @@ def test_digests_users_and_audit_log_survive_a_move_to_a_server_behind_nginx(sho
     second.stop()
 
     host.run(command("backup create"), laptop.path)
-    host.run(command("backup restore .* --admin-url"), service.path)
+    host.run("PGPASSWORD=NEW_PASSWORD " + command("backup restore .* --admin-url"), service.path)
     host.run(command("restored .*moved"), service.path)
     variables, etc = host.typed(block("ini", "PGPASSWORD")), host.folder("etc/fencewatch")
     (etc / "attach.env").write_text(variables.replace("=PASSWORD", "=NEW_PASSWORD"))

@@ -62,7 +62,11 @@ class Command(PlainCommand):
         how = allow.add_mutually_exclusive_group()
         how.add_argument("--admin-url", metavar="URL", help="an administrator's URL")
         how.add_argument("--print", action="store_true", help="print the SQL script for a DBA, and change nothing")
-        restore = verbs.add_parser("restore", help="create the roles, and load a backup into an empty database")
+        restore = verbs.add_parser(
+            "restore",
+            help="create the roles, and load a backup into an empty database; for a file of `create`, it takes the"
+            " password of your application's database from PGPASSWORD, or asks for it",
+        )
         restore.add_argument(
             "file", type=Path, help="a file of `create`, or a dump in pg_dump's format custom, directory or tar"
         )

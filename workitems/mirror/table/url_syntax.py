@@ -8,7 +8,7 @@ from urllib.parse import quote, unquote, urlencode
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
-SECRETS = ("password", "sslpassword")
+SECRETS = ("password", "sslpassword", "oauth_client_secret", "scram_client_key", "scram_server_key")
 MALFORMED = (
     "must have the form postgresql://role:password@host:port/database. In a password, write @ as %40, / as %2F"
     " and & as %26."
@@ -157,7 +157,7 @@ def _pairs_of_keywords(text: str) -> list[tuple[str, str]]:
 
 
 def as_url(parameters: Mapping[str, str]) -> str:
-    """Return a URL with these parameters, for a person to read. Secrets among them stand in its query."""
+    """Return a URL that libpq reads as these parameters. Secrets among them stand in its query."""
     query = dict(parameters)
     role = f"{quote(query.pop('user'), safe='')}@" if query.get("user") else ""
     server = ""
