@@ -19,7 +19,7 @@ from fencewatch.dashboard.embedded.their_table import Checked
 from fencewatch.dashboard.embedded.their_url import TheirUrl
 from fencewatch.demo import servers
 from fencewatch.workitems.features.project.attached_url import under_environment
-from fencewatch.workitems.features.setup.setup_steps import ATTACHED
+from fencewatch.workitems.features.setup.setup_steps import ATTACHED, place_of
 from fencewatch.workitems.mirror.table import connection, trusted_roots
 from fencewatch.workitems.mirror.table.connection import CannotWatch, connect, parse_url
 from tests.factories.plain_table import KEY, TABLE
@@ -291,6 +291,10 @@ def test_of_two_tls_options_the_stricter_wins_in_either_order(start: str, separa
 def test_the_stricter_of_two_other_security_options_wins(strict: str, lax: str) -> None:
     for query in (f"{strict}&{lax}", f"{lax}&{strict}"):
         assert parse_url(f"postgres://db/shop?{query}") == parse_url(f"postgres://db/shop?{strict}")
+
+
+def test_the_stricter_tls_option_wins_in_the_administrators_url_too() -> None:
+    assert place_of("postgresql://admin@db/own?sslmode=verify-full&ssl=true")["sslmode"] == "verify-full"
 
 
 def test_a_url_that_was_stored_with_two_tls_options_verifies_also_under_pgpassword(monkeypatch) -> None:

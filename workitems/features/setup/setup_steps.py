@@ -22,6 +22,7 @@ from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.features.project import database_setup, environment_file, ignore_files, installations
 from fencewatch.workitems.features.project.new_accounts import new_password
 from fencewatch.workitems.features.retention.rules import name_owner
+from fencewatch.workitems.mirror.table.client_urls import read_url
 
 ATTACHED = "FENCEWATCH_ATTACHED_DATABASE_URL"
 NOT_FOR_GIT = {environment_file.NAME: "it holds passwords", "fencewatch.mark": "it is this machine's"}
@@ -49,6 +50,7 @@ def place_of(admin_url: str, *, database: str | None = None, takes_postgres: boo
         given = {name: str(value) for name, value in conninfo_to_dict(admin_url).items()}
     except psycopg.ProgrammingError:
         raise FencewatchError("--admin-url is not a PostgreSQL URL.") from None
+    given |= read_url(admin_url).parameters  # libpq takes the last TLS option, and this the strictest
     if database is not None:
         return given | {"dbname": database}
     if not given.get("dbname") or (given["dbname"] == "postgres" and not takes_postgres):
