@@ -31,6 +31,7 @@ from fencewatch.workitems.features.foreign.toml_file import Table
 from fencewatch.workitems.jobs.http.http_request import Exchange
 from fencewatch.workitems.jobs.stores import StoreUnreachable
 from fencewatch.workitems.jobs.targets.sent_once import async_http
+from fencewatch.workitems.mirror.table.client_urls import read_url
 
 _ORIGIN = re.compile(r"https?://[^/?#\s]+(/|\?|\Z)")
 _BUCKET = re.compile(r"s3://[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]/")
@@ -167,7 +168,7 @@ class Query:
         if _PASSWORD.search(table.values["database"]):
             table.refuse("database", _USE_A_VARIABLE)
         try:
-            database = conninfo_to_dict(address)
+            database = conninfo_to_dict(address) | read_url(address).parameters  # the strictest TLS option wins
         except psycopg.ProgrammingError:
             table.refuse("database", "must have the form postgresql://role:password@host:port/database.")
         statement, parameters = _statement(table, allowed)
