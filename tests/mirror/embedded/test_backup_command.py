@@ -188,7 +188,9 @@ def test_a_move_to_a_server_and_back_keeps_everything_and_suspends_actions_until
     nightly = ("backup", "create", "b.zip", target.replace("admin:admin", "nightly"))
     moved.run(*nightly, PGPASSWORD=password, **variables)
     assert "is suspended" in moved.refusal(*nightly, PGPASSWORD=password)
-    (trial,) = re.findall(r"(.*=.*) fencewatch attach", back.run("backup", "restore", str(moved.path / "b.zip")))
+    (trial,) = re.findall(
+        r"(FENCEWATCH_.*) fencewatch attach", back.run("backup", "restore", str(moved.path / "b.zip"))
+    )
     assert "has an embedded database" in back.refusal("attach", **moved.variables)
     elsewhere = {"FENCEWATCH_WEB_DATABASE_URL": server.url(database="shop")}
     assert "leads to another database" in moved.refusal("attach", **elsewhere)

@@ -141,9 +141,12 @@ RETURN substr(sha256(convert_to(ARRAY[state, job_type, because, fault]::text, 'U
 -- its role cannot read ids.
 CREATE OR REPLACE FUNCTION fencewatch.labelled_by_id(among bytea[]) RETURNS SETOF bytea
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT t.tenant_digest
-      FROM fencewatch.tenant t JOIN fencewatch.tenant other ON other.tenant_id = t.label
-     WHERE t.tenant_digest IN (SELECT unnest(among)) AND other.tenant_digest IN (SELECT unnest(among))
+    -- Such pairs are rare, and one join finds them faster than two index lookups for each of many given tenants.
+    WITH pair AS MATERIALIZED (
+        SELECT t.tenant_digest AS labelled, other.tenant_digest AS other
+          FROM fencewatch.tenant t JOIN fencewatch.tenant other ON other.tenant_id = t.label)
+    SELECT p.labelled FROM pair p
+     WHERE p.labelled IN (SELECT unnest(among)) AND p.other IN (SELECT unnest(among))
        AND (SELECT fencewatch.context_user()) IS NOT NULL
 $$;
 
