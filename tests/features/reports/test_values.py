@@ -134,7 +134,7 @@ def test_the_sign_of_an_amount():
         PLUS: "25 | +25 | 7.5 | 1.234,50 | 1,234.50 | 1 234,50 € | 1'234.50 | CHF 12.- | 25,– € | $.50 | 2.5E-3 | 25.00 CR | 25 H | ２５．５０",
         MINUS: "-25 | −1.234,50 | 25.00- | (25.00) | EUR -25 | -$25 | ($1,234.50) | 25.00 DR | 25,00 S | \u200e-25 | -1.2E+3",
         ZERO: "0 | 0,00 | -0.00 | 0.00 EUR",
-        NO_AMOUNT: " | n/a | - | #VALUE! | 2026-03-14 | 1-2",
+        NO_AMOUNT: " | n/a | - | #VALUE! | #DIV/0! | 2026-03-14 | 1-2",
     }
     for sign, texts in right.items():
         assert {text: sign_of(text) for text in spellings(texts)} == dict.fromkeys(spellings(texts), sign)

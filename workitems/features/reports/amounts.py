@@ -21,7 +21,7 @@ def sign_of(text: str) -> int:
 @lru_cache(maxsize=4096)
 def _sign_of_shape(shape: bytes) -> int:
     found = _AMOUNT.fullmatch(visible(unicodedata.normalize("NFKC", shape.decode())))
-    if found is None:
+    if found is None or found[1].startswith("#"):  # a spreadsheet's error, such as #DIV/0!
         return NO_AMOUNT
     before, digits, after = found.groups()
     if not re.search("[1-9]", digits):
