@@ -79,11 +79,11 @@ CLIENTS = {
     "JDBC": Row(f"{JDBC}&currentSchema=JOBS&prepareThreshold=0", schema="jobs", ignored="prepareThreshold"),
     "JDBC, ssl": Row(f"{JDBC}&ssl=true&sslrootcert={{ca}}&targetServerType=master", "verify-full"),
     "JDBC, bare ssl": Row(f"spring.datasource.url={JDBC}&ssl", "verify-full"),
-    "JDBC, require": Row(f"{JDBC}&sslmode=require", "require"),
+    "JDBC, require": Row(f"{JDBC}&ssl=true&sslmode=require", "require"),
     "JDBC, Java's roots": Row(
         f"{JDBC}&sslmode=require&sslfactory=org.postgresql.ssl.DefaultJavaSSLFactory", "verify-full"
     ),
-    "JDBC, no roots": Row(f"{JDBC}&sslfactory=org.postgresql.ssl.NonValidatingFactory", "require"),
+    "JDBC, no roots": Row(f"{JDBC}&ssl=true&sslfactory=org.postgresql.ssl.NonValidatingFactory", "require"),
     "node, ssl=true": Row(f"postgres://{AT}?ssl=true", "require", is_warned=True),
     "node, ssl=true and more": Row(f"postgres://{AT}?ssl=true&max=5", "require", ignored="max", is_warned=True),
     "node, ssl=1": Row(f"postgres://{AT}?ssl=1", "verify-full"),

@@ -63,7 +63,9 @@ def translate(
         result["sslrootcert"] = result.pop("sslcert")  # Prisma's name for the authority's certificate
     if _JAVA_ROOTS in options:
         result.setdefault("sslrootcert", "system")
-    asked = [*options, *(("sslmode", _mode_of(name, value, scheme=scheme)) for name, value in options)]
+    # JDBC's ssl=true asks only for encryption if the URL also says how to check the server.
+    is_switch = scheme in _SHARED_SCHEMES or (scheme.startswith("jdbc:") and _says_how_to_check(options))
+    asked = [*options, *(("sslmode", _mode_of(name, value, is_switch=is_switch)) for name, value in options)]
     for name, order in _ORDERS.items():
         if values := {value for option, value in asked if option == name and value}:
             # An unknown value comes first, so that it is refused.
@@ -78,10 +80,16 @@ def translate(
     return Tls(result, notes, list(_faults(options)))
 
 
-def _mode_of(name: str, value: str, *, scheme: str) -> str:
+def _says_how_to_check(options: Options) -> bool:
+    return any(
+        name == "sslmode" or (name == "sslfactory" and _MODE_OF[name].get(value.lower())) for name, value in options
+    )
+
+
+def _mode_of(name: str, value: str, *, is_switch: bool) -> str:
     """Return the sslmode that an option other than sslmode asks for, or ""."""
-    if (name, value.lower()) == ("ssl", "true") and scheme in _SHARED_SCHEMES:
-        return "require"  # as libpq reads it
+    if (name, value.lower()) == ("ssl", "true") and is_switch:
+        return "require"
     if (name, value) == ("sslrootcert", "system"):
         return VERIFIED
     return _MODE_OF.get(name, {}).get(value.lower(), "")
