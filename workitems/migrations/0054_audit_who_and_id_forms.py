@@ -27,7 +27,7 @@ class Migration(migrations.Migration):
     """Indexes for the audit log's filter by user and for the check of reasons, and labels for free text in codes."""
 
     atomic = False
-    dependencies = [("workitems", "0052_job_flow")]
+    dependencies = [("workitems", "0053_void_requests")]
     operations = [
         AddIndex("audit_entry_of_who", f"audit_entry (({WHO}), at)"),
         AddIndex(
