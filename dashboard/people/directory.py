@@ -160,10 +160,7 @@ def administered_tenants() -> list[Tenant]:
 
 def producer_teams() -> list[str]:
     """Return the names of the producer teams that job types name."""
-    sql = (
-        "SELECT DISTINCT producer_team FROM fencewatch.job_type WHERE name <> 'legacy' AND name NOT LIKE %s ORDER BY 1"
-    )
-    return [team for (team,) in fetch_all(sql, ["% (drill)"], using=DASHBOARD)]
+    return [team for (team,) in fetch_all("SELECT * FROM fencewatch.producer_teams() ORDER BY 1", using=DASHBOARD)]
 
 
 def administer(

@@ -13,7 +13,7 @@ import pytest
 WITHOUT_ROW_SECURITY = {
     *("auth_group", "auth_group_permissions", "auth_permission", "auth_user", "auth_user_groups"),
     *("auth_user_user_permissions", "django_content_type", "django_migrations", "django_session"),
-    *("job_type", "verb_right", "adoption", "context_key", "installed", "tenant_key", "this_database"),
+    *("verb_right", "adoption", "context_key", "installed", "tenant_key", "this_database"),
     *("check_round", "control_check", "drill", "probe", "replaced_task", "statement", "twin_search"),
     *("shadow_application", "shadow_finding", "shadow_period", "shadow_task"),
     "former_period",
@@ -143,7 +143,7 @@ def test_the_pages_read_few_tables_without_row_security(superuser: Any) -> None:
         f"SELECT {NAME} {TABLES} AND c.relkind IN ('r', 'p') AND NOT c.relforcerowsecurity"
         "   AND has_any_column_privilege('fencewatch_web', c.oid, 'SELECT')"
     ).fetchall()
-    of_job_types = {"job_type", "control_check", "statement", "drill", "rate_limit"}
+    of_job_types = {"control_check", "statement", "drill", "rate_limit"}
     of_celery = {"shadow_application", "shadow_finding", "shadow_period", "shadow_task"}
     assert {name for (name,) in read} == {
         *of_job_types,

@@ -122,7 +122,7 @@ MAY_CALL: dict[str, set[str]] = {
         *("has_second_approver", "lacking_approver", "cautions_about", "awaiting_exit", "follow_ups_of"),
         *("searchable_tenants", "unsearchable_types", "search_payloads", "enter_hits"),
         *("table_bars", "alarms", "alarm_counts", "vanished_rows"),
-        *("counted_old_rows", "unreadable_items", "visible_retrying_work"),
+        *("counted_old_rows", "unreadable_items", "visible_retrying_work", "visible_names", "producer_teams"),
         *("is_attached", "revision_of", "shares_identity", "is_row_parked", "unsent_change", "close_intent"),
         *CHECK_IN,
         *("pauses", "seconds_waited", "assignees", "admitted_since", "limit_waits", "served_beside"),
@@ -253,7 +253,7 @@ MAY_CALL: dict[str, set[str]] = {
         "report_task",
     },
     "keeper": {
-        *("recent_rule_changes", "tenant_names"),
+        *("recent_rule_changes", "tenant_names", "names_in_use"),
         *("is_attached", "mirror_names", "mirrored_key", "mirrored_versions", "missed_rows", "revision_of"),
         *(
             "take_read_rows",

@@ -157,7 +157,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off ROWS 50 
 $$;
 
 -- Return the period of each class of data, and the rule of its own kind. `days` has the period now, and then that from
--- each of the times in `changes_at`.
+-- each of the times in `changes_at`. The dashboard gets only the job types that its user sees.
 CREATE OR REPLACE FUNCTION fencewatch.periods(also text[])
 RETURNS TABLE (kind text, job_type text, state text, days float8[], changes_at timestamptz[], rule text,
                rule_days float8, source text, owner text)
@@ -169,6 +169,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
       FROM clock_timestamp() clock, fencewatch.data_classes(also) c, fencewatch.rule_for(c.kind, c.job_type, c.state) r,
            LATERAL (SELECT ARRAY(SELECT f.ends_at FROM fencewatch.former_periods(c.kind, c.job_type, c.state, clock) f
                                   ORDER BY 1)) t (times)
+     WHERE session_user <> 'fencewatch_web' OR c.job_type = ''
+        OR (c.job_type = ANY ((SELECT fencewatch.visible_names('job_type'))::text[])) IS NOT FALSE
 $$;
 
 GRANT EXECUTE ON FUNCTION

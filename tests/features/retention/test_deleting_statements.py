@@ -16,7 +16,7 @@ NOT_USERS_DATA = {
     " periodic_job tenant_hold shared_hold sign_in_limit sign_in_failure adoption installed django_migrations",
     "counts, and what is computed from other tables": "minute_total marker rollup rollup_delta cause_rollup"
     " waiting_count mirror_count old_rows retention_count payload_seen twin control_check shadow_finding former_digest"
-    " job_flow finished_count",
+    " job_flow finished_count name_in_use",
     "work lists of our own processes": "audit_unsealed notice notice_channel intake_delivery intent owed_erasure"
     " erasure_item payload_leftover deleted_key held_snapshot turn limit_start limit_cursor rate_limit early_webhook"
     " worker_presence worker_release job_type_presence payload_reservation fencewatch_test_queue",

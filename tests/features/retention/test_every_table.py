@@ -47,7 +47,7 @@ NOT_OF_TENANTS = {
     *("twin_search", "shadow_application", "shadow_finding", "shadow_period", "shadow_task"),
     *("check_round", "control_check", "drill", "probe", "statement"),
     "approval_rule",  # one row for a job type
-    *("job_flow", "finished_count"),  # see tests/mirror/pages/test_table_search.py
+    *("job_flow", "finished_count", "name_in_use"),  # see tests/mirror/pages/test_table_search.py
     *("attachment", "intent", "mirror_count", "mirrored_row", "old_rows"),  # see tests/mirror/store/test_retention.py
 }
 # The product itself writes the rows of these.

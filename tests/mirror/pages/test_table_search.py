@@ -411,7 +411,7 @@ def test_an_erased_tenant_does_not_come_back_by_a_search_or_a_count(team, shop) 
     attached.count()
     assert progress(in_payloads(attached.ada, ADDRESS)).startswith("Nothing found.")
     assert progress(attached.ada.post(FIND, {"q": other})).startswith("No job that you may see")
-    assert not attached.ours.execute("SELECT FROM tenant").rowcount
+    assert not attached.ours.execute("SELECT FROM tenant UNION ALL SELECT FROM name_in_use").rowcount
     assert attached.ours.execute("SELECT DISTINCT tenant_digest FROM finished_count").fetchall() == [(b"",)]
 
 

@@ -27,7 +27,7 @@ _NOT_IN_MIRROR = re.compile(
 )
 _IN_MIRROR = (
     *(f"trigger {name} on work_item" for name in ("guard_verb", "guard_write", "record_changed", "require_sent")),
-    *(f"trigger {name} on work_item" for name in ("guard_delete", "bury_row")),
+    *(f"trigger {name} on work_item" for name in ("guard_delete", "bury_row", "note_job_types", "note_new_job_type")),
     "constraint require_sent on work_item",
 )
 _OF_LOG = re.compile(r"setting (log_\w+) of fencewatch\w+")

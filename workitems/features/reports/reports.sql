@@ -11,6 +11,7 @@ DECLARE
     made uuid;
 BEGIN
     IF NOT EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = of_type AND t.target IN ('C', 'D'))
+       OR NOT fencewatch.sees_name('job_type', of_type)
        OR cardinality(fencewatch.tenants_of_report(of_tenant)) = 0 THEN
         RETURN NULL;
     END IF;

@@ -34,7 +34,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Return the digest that each of these rows has as an item, or would get, by the row's number from 1. Rows whose item
--- or tenant was erased, or is being erased, are left out. It stores nothing of a row but a new tenant or job type.
+-- or tenant was erased, or is being erased, are left out. It stores nothing of a row but its tenant and job type.
 CREATE OR REPLACE FUNCTION fencewatch.name_rows(rows jsonb)
 RETURNS TABLE (n bigint, op_digest bytea, tenant_digest bytea, job_type text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = off AS $$
@@ -49,6 +49,8 @@ BEGIN
                           SELECT m.tombstone ->> 'tenant' FROM fencewatch.mirrored_row m
                            WHERE m.tombstone ->> 'tenant' IS NOT NULL AND m.tenant_id = '') END;
     PERFORM fencewatch.admit_mirrored_types(array_agg(DISTINCT r.job_type)) FROM unnest(given) r;
+    PERFORM fencewatch.note_job_types(array_agg(t.tenant_digest), array_agg(r.job_type))
+       FROM unnest(given) r JOIN fencewatch.tenant t USING (tenant_id);
     RETURN QUERY
     SELECT g.n, coalesce(w.op_digest, fencewatch.item_digest(k.inner_pad, k.outer_pad, t.tenant_id, o.item_operation)),
            t.tenant_digest, coalesce(w.job_type, j.name, 'legacy')

@@ -202,6 +202,7 @@ BEGIN
     UPDATE fencewatch.mirrored_row m SET tenant_id = '' WHERE m.tombstone IS NOT NULL AND m.tenant_id = OLD.tenant_id;
     DELETE FROM fencewatch.mirror_count c WHERE c.tenant_digest = OLD.tenant_digest;
     DELETE FROM fencewatch.old_rows o WHERE o.tenant_digest = OLD.tenant_digest;
+    DELETE FROM fencewatch.name_in_use n WHERE n.tenant_digest = OLD.tenant_digest;
     DELETE FROM fencewatch.job_flow f WHERE f.tenant_digest = OLD.tenant_digest;
     DELETE FROM fencewatch.finished_count c WHERE c.tenant_digest = OLD.tenant_digest;
     RETURN NULL;

@@ -70,7 +70,7 @@ def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Calla
         ended = ended_batches(tenants, using=using) if BATCH in states else []
         doubles = open_doubles(list(tenants) or None, using=using) if has_trouble else ()
         disputed = contradictions(tenants, using=using) if has_trouble else []
-        return [
+        found: list[AnyLine] = [
             *lines,
             *(DoubleLine(doubles=one) for one in doubles),
             *disputed,
@@ -79,6 +79,7 @@ def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Calla
             *ended,
             *waiting_work(states, tenants),
         ]
+        return _of_job_types_in(tenants, found, using=using)
 
     origin = read_origin(using=using)
     opened = [open_round(one, waiting(one.tenants), origin=origin, at=at, back=back, using=using) for one in channels]
@@ -87,6 +88,13 @@ def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Calla
     results = iter(sending(messages) if messages else [])
     reached = sum(close_round(one, [next(results) for _ in one.parts], using=using) for one in rounds)
     return reached + notify_assignees(channels, using=using, sending=sending)
+
+
+def _of_job_types_in(tenants: Sequence[bytes], lines: list[AnyLine], *, using: str) -> list[AnyLine]:
+    """Leave out the lines about job types that users of these tenants (empty: all) do not see."""
+    sql = "SELECT fencewatch.names_in_use('job_type', %s::bytea[])"
+    (names,) = fetch_row(sql, [list(tenants) or None], using=using)
+    return [line for line in lines if names is None or not line.job_type or line.job_type in names]
 
 
 def _unreachable_shards() -> tuple[list[HealthProblem], list[str]]:

@@ -78,7 +78,7 @@ STAYING = (
     *("report", "report_part", "report_item", "minute_total", "tenant_move", "set_aside", "owed_erasure"),
     *("rollup", "rollup_delta", "cause_rollup", "marker", "worker_release", "one_time_link", "limit_start"),
     # Only a mirror fills these, and it has no shards.
-    *("intent", "mirror_count", "mirrored_row", "old_rows", "job_flow", "finished_count"),
+    *("intent", "mirror_count", "mirrored_row", "old_rows", "job_flow", "finished_count", "name_in_use"),
 )
 OF_NO_TENANT = (
     *("attachment", "approval_rule"),
