@@ -82,7 +82,8 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
       FROM fencewatch.context_user() person
      CROSS JOIN fencewatch.may_loosen_rules(person) may_loosen
       LEFT JOIN fencewatch.job_type t ON t.name = of_type
-     WHERE person IS NOT NULL AND fencewatch.has_approval_rules() AND (of_type = '' OR fencewatch.is_foreign(of_type))
+     WHERE person IS NOT NULL AND fencewatch.has_approval_rules()
+       AND (of_type = '' OR fencewatch.is_foreign(of_type) AND fencewatch.sees_name('job_type', of_type))
 $$;
 
 -- True until somebody has answered the overview's question for the default rule.

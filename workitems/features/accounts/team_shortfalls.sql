@@ -94,6 +94,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
                array_agg(t.name ORDER BY t.name = 'legacy', t.name) AS job_types
           FROM fencewatch.job_type t
          WHERE t.name NOT LIKE '% (drill)' AND t.retired_at IS NULL AND t.renamed_to IS NULL
+           AND (t.name = ANY ((SELECT fencewatch.names_in_use('job_type', of_tenants))::text[])) IS NOT FALSE
            AND (t.producer_team IN (SELECT m.team FROM fencewatch.team_member m)
                 OR t.name <> 'legacy' AND EXISTS (SELECT FROM fencewatch.teams_decide))
            AND NOT (SELECT fencewatch.rights_expired())   -- on a shard that is cut off, nobody may do anything

@@ -3,6 +3,13 @@
 -- A row in teams_decide is strict mode, in which every team decides alone everywhere, even without members. Releases
 -- before schema 14 wrote that row with the first member of any team. A null tenant means all tenants.
 
+-- Return the teams that job types name, for an administrator, whose role alone shows no job type of an attached table.
+CREATE OR REPLACE FUNCTION fencewatch.producer_teams() RETURNS SETOF text
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT DISTINCT t.producer_team FROM fencewatch.job_type t WHERE t.name <> 'legacy' AND t.name NOT LIKE '% (drill)'
+$$;
+GRANT EXECUTE ON FUNCTION fencewatch.producer_teams TO fencewatch_web;
+
 -- Return the reservations of all teams that job types name.
 CREATE OR REPLACE FUNCTION fencewatch.reservations() RETURNS TABLE (team text, tenant_digest bytea, label text)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
