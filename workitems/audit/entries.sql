@@ -66,7 +66,10 @@ BEGIN
         RETURN (SELECT min(i.job_type) FROM fencewatch.batch_item i WHERE i.batch_id = of_batch
                 HAVING min(i.job_type) = max(i.job_type));
     END IF;
-    RETURN (SELECT t.name FROM fencewatch.job_type t WHERE t.name = of_subject ->> 'of');
+    -- A user may send any name, and must not learn from the entry that another tenant has such a job type.
+    RETURN (SELECT t.name FROM fencewatch.job_type t
+             WHERE t.name = of_subject ->> 'of'
+               AND (fencewatch.context_user() IS NULL OR fencewatch.sees_name('job_type', of_subject ->> 'of')));
 END $$;
 
 -- Write one audit entry. The actor is the user of the signed context, with their current roles in the tenant. Without a

@@ -61,12 +61,13 @@ BEGIN
     outcome := 'applied';
     export_id := gen_random_uuid();
     PERFORM fencewatch.enter('export_audit', outcome, NULL, t.tenant_digest, why => given_reason, of_batch => export_id,
-                             of_subject => jsonb_build_object('format', of_format, 'filter', of_filter, 'up_to_seal',
+                             of_subject => jsonb_build_object('format', of_format, 'filter', t.filter, 'up_to_seal',
                                                               up_to_seal))
-      FROM (SELECT NULL::bytea AS tenant_digest
+      FROM (SELECT NULL::bytea AS tenant_digest, of_filter AS filter
              WHERE every_tenant
-            UNION ALL
-            SELECT u
+            UNION ALL   -- a tenant's auditors read its entry, which must not name another tenant's job type
+            SELECT u, CASE WHEN of_filter ->> 'job_type' <> ALL (fencewatch.names_in_use('job_type', ARRAY[u]))
+                           THEN of_filter || '{"job_type": "(none of this tenant)"}' ELSE of_filter END
               FROM unnest(tenants) u
              WHERE NOT every_tenant) t;
 END $$;
