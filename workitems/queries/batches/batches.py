@@ -12,6 +12,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import Batch, BatchItem, JobType, Tenant
+from fencewatch.workitems.queries.batches.visible_filter import with_visible_filter
 from fencewatch.workitems.queries.common.cautions import CHANGED, STANDS_IN
 from fencewatch.workitems.queries.common.job_facts import JobFacts, facts_of, registered_types
 from fencewatch.workitems.queries.common.reading import database_clock, select, stamp_of
@@ -123,7 +124,8 @@ class Progress:
 def batches() -> tuple[Batch, ...]:
     """Return the started batches of the last 30 days, newest first."""
     since = database_clock() - LATELY
-    return tuple(Batch.objects.filter(made_at__gt=since, started_at__isnull=False).order_by("-started_at")[:SHOWN])
+    found = Batch.objects.filter(made_at__gt=since, started_at__isnull=False).order_by("-started_at")[:SHOWN]
+    return tuple(map(with_visible_filter, found))
 
 
 def newest(*, stage: str | None, before: tuple[datetime.datetime, UUID] | None, take: int) -> list[Batch]:
@@ -160,6 +162,7 @@ def progress(batch_id: UUID) -> Progress | None:
     batch = Batch.objects.filter(batch_id=batch_id).first()
     if batch is None:
         return None
+    batch = with_visible_filter(batch)
     members = BatchItem.objects.filter(batch_id=batch_id)
     of_others = Q(job_type__in=JobType.objects.filter(foreign_claims=True).values("name"))
     foreign = ArrayAgg("job_type", distinct=True, filter=of_others, default=[])
