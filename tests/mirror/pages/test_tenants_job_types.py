@@ -12,6 +12,7 @@ from urllib.parse import urlencode
 import pytest
 from django.core.management import CommandError, call_command
 from django.test import Client, override_settings
+from django.urls import get_resolver
 from django.utils import timezone
 
 from fencewatch.dashboard.pages.common.action_forms import token_for
@@ -33,7 +34,6 @@ from tests.factories.api_client import api_of
 from tests.factories.people import add_person, signed_in
 from tests.factories.provider_files import covering, provider_file
 from tests.fixtures.attach_folder import WHY, _form, words
-from tests.matrix.rows import routes
 from tests.mirror.attached import Attached
 from tests.mirror.crawling import crawl
 from tests.mirror.searching import hits, in_payloads
@@ -158,9 +158,16 @@ def text_of(response: Any) -> str:
     return body.decode()
 
 
+def routes() -> list[str]:
+    """The path of each route that has no parameter, so that a new page or list of the API is read too."""
+    return [
+        f"/{route.pattern}" for route in get_resolver().url_patterns if re.fullmatch(r"[\w./-]*", str(route.pattern))
+    ]
+
+
 def pages(attached: Attached, client: Client) -> Iterator[tuple[str, str]]:
     """Yield each page and export of a user, with its address."""
-    starts = [route for route in routes() if "<" not in route and not route.startswith("/api/")]
+    starts = [route for route in routes() if not route.startswith("/api/")]
     for path, response in crawl(attached, starts, of_each=3, client=client).items():
         yield path, text_of(response)
     path, fields = _form(client.get("/work/ids/?state=unknown").text, "/ids/")
@@ -177,7 +184,7 @@ def pages(attached: Attached, client: Client) -> Iterator[tuple[str, str]]:
 def api_answers(user: Any) -> Iterator[tuple[str, str]]:
     """Yield each list of the API, and the first thing of each kind."""
     api = api_of(user)
-    for path in (route.removeprefix("/api/v1/") for route in routes() if re.fullmatch(r"/api/v1/[\w.-]+", route)):
+    for path in (route.removeprefix("/api/v1/") for route in routes() if route.startswith("/api/v1/")):
         yield f"API {path}", api.get(path).text
     for path, member, key in (
         *(("items", "items", "digest"), ("causes", "causes", "cause"), ("requests", "requests", "request")),
