@@ -17,7 +17,7 @@ class Migration(migrations.Migration):
     """The job types that occur in each tenant of an attached table."""
 
     atomic = False
-    dependencies = [("workitems", "0052_job_flow")]
+    dependencies = [("workitems", "0054_audit_who_and_id_forms")]
     operations = [
         migrations.RunSQL(NAME_IN_USE),
         AddIndex("name_in_use_of_tenant", "name_in_use (tenant_digest, kind, name)"),
