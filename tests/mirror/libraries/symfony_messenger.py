@@ -26,10 +26,17 @@ class SymfonyMessenger(Adapter):
     limits = (
         Limit(
             write="requeue",
-            what="rerun a failed message while the table does not show its queue",
+            what="rerun a failed message of a transport other than `async` while the table does not show its queue",
             because="no worker might read it",
             page_says="does not show which queue its transport reads",
             options={"transport": "urgent"},
+        ),
+        Limit(
+            write="succeed",
+            what='delete a message of a chain by "It happened"',
+            because="its row holds the later messages",
+            page_says="holds the later messages of a chain",
+            options={"attached": "a chain"},
         ),
     )
     lacks = {

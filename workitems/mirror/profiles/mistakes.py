@@ -10,7 +10,7 @@ import psycopg
 
 from fencewatch.workitems.mirror.profiles.built_in import locate
 from fencewatch.workitems.mirror.profiles.privileges import missing_grants
-from fencewatch.workitems.mirror.profiles.profile_file import read_profile, writes_for_its_name_only
+from fencewatch.workitems.mirror.profiles.profile_file import harmful_copies, read_profile, writes_for_its_name_only
 from fencewatch.workitems.mirror.table import row_errors, sql_text
 from fencewatch.workitems.mirror.table.catalog import describe
 from fencewatch.workitems.mirror.table.connection import CannotWatch, Reads, cause_of, is_of_rows
@@ -90,7 +90,7 @@ def check_profile(
     ]
     if mistakes and not (of_file or grants.to_read or has_known_schema(source, table)):
         raise UnfitSchema(profile, mistakes, about_schema=with_unknown_schema(source, table).unknown_schema)
-    mistakes += [*_of_table_name(table), *_of_zones(table)]
+    mistakes += [*_of_table_name(table), *_of_copies(table.profile), *_of_zones(table)]
     if mistakes or grants.to_read:
         raise BadProfile(profile, mistakes, grants.to_read | grants.to_write)
     # Store the zone, so that the ids stay the same if the server's default changes.
@@ -206,6 +206,17 @@ def _of_table_name(table: Table) -> Iterator[Mistake]:
                 f"write.{name}",
                 f"could lose a job, because it is written for a table named {built_in.table}. In a file with"
                 f' extends = "{library.name}", give your own under [write], or remove it by {name} = ""',
+            )
+
+
+def _of_copies(profile: Profile) -> Iterator[Mistake]:
+    """Yield a mistake for each write that is a copy of a harmful one, which its library's profile once had."""
+    for name, copy in harmful_copies(profile.library.name).items() if profile.library else ():
+        if copy["sign"] in str(profile.write.get(name, "")):
+            yield Mistake(
+                f"write.{name}",
+                f"is a copy of an earlier built-in write, which {copy['harm']}. Remove it, so that your profile"
+                " inherits the present one. docs/reference/queues.md says how to adapt that",
             )
 
 

@@ -25,7 +25,7 @@ from fencewatch.workitems.text.spelling import suggest
 LIMIT_BYTES = 64 * 1024
 REMOVING = ("requeue", "succeed")  # the writes that may remove a row. A parked one must stay, to be run again
 _BUILT_IN = Path(__file__).with_name("libraries")
-_TOP = ("extends", "table", "key", "late_writes", "read", "write")
+_TOP = ("extends", "table", "key", "late_writes", "define", "read", "write")
 TOP_KEYS = (*_TOP, "job_types")  # features/foreign/job_types.py reads that section
 _SECTIONS: Mapping[str, Collection[str]] = {"read": READ, "write": (*WRITE, RUN_NOW)}
 _REQUIRED = {
@@ -52,6 +52,11 @@ def writes_for_its_name_only(name: str) -> list[str]:
     return list(_parse(name)["library"].get("writes_for_this_name_only", ()))
 
 
+def harmful_copies(name: str) -> dict[str, dict[str, str]]:
+    """Return the writes of a built-in profile whose earlier version does `harm`, with the `sign` by which to know a copy."""
+    return dict(_parse(name)["library"].get("harmful_copies", {}))
+
+
 def invalid_payload_example(name: str) -> str:
     """Return an example of `read.invalid_payload` for a built-in profile's table."""
     return str(_parse(name)["library"]["invalid_payload_example"])
@@ -63,14 +68,16 @@ def read_profile(source: str) -> tuple[Profile, list[Mistake]]:
     Raises CannotWatch if the file cannot be read or is not TOML.
     """
     values, mistakes = _parse(source), []
-    library, about = None, {}
+    library, about, defined = None, {}, {}
     if source in built_in_names():
         library = _library(source, about := values.pop("library"), gives_late_writes=True)
+        defined = values.pop("define", {})
     elif values.get("extends") in built_in_names():
         base = _parse(values["extends"])
         library = _library(
             values["extends"], about := base.pop("library"), gives_late_writes="late_writes" not in values
         )
+        defined = base.pop("define", {})
         values = _over(values, _inherited(base, about, by=values))
     elif "extends" in values:
         mistakes.append(Mistake("extends", f"must name a built-in profile: {', '.join(built_in_names())}"))
@@ -85,8 +92,9 @@ def read_profile(source: str) -> tuple[Profile, list[Mistake]]:
     if late_writes not in LATE_WRITES:
         late_writes = LATE_WRITES[0]
         mistakes.append(Mistake("late_writes", f"""must be one of {", ".join(f'"{one}"' for one in LATE_WRITES)}"""))
-    read = _section("read", values.get("read", {}), _expression, mistakes)
-    write = _section("write", values.get("write", {}), _write, mistakes)
+    definitions = _definitions(defined, values.get("define", {}), mistakes)
+    read = _section("read", _expanded(values.get("read", {}), definitions), _expression, mistakes)
+    write = _section("write", _expanded(values.get("write", {}), definitions), _write, mistakes)
     for name, meaning in _REQUIRED.items():
         if name not in read and f"read.{name}" not in dict(mistakes):
             mistakes.append(Mistake(f"read.{name}", f"is missing. {meaning}"))
@@ -163,6 +171,37 @@ def _over(values: Mapping[str, Any], base: Mapping[str, Any]) -> dict[str, Any]:
         if isinstance(values.get(name), dict):
             merged[name] = {key: text for key, text in (base.get(name, {}) | values[name]).items() if text != ""}
     return merged
+
+
+def _definitions(built_in: Mapping[str, str], own: Any, mistakes: list[Mistake]) -> dict[str, str]:
+    """Return the expressions of a built-in profile's `[define]`, with a file's `own` in their place.
+
+    Each may use the names that the built-in profile defines before it.
+    """
+    if not isinstance(own, dict):
+        mistakes.append(Mistake("define", "must be a section, which begins with [define]"))
+        own = {}
+    if built_in:
+        mistakes += _unknown_keys(own, built_in, prefix="define.")
+    elif own:
+        mistakes.append(Mistake("define", "can only replace what a built-in profile defines, which `extends` names"))
+    found: dict[str, str] = {}
+    for name, sql in built_in.items():
+        try:
+            found[name] = _expression(name, _expanded(own.get(name, sql), found))
+        except sql_text.BadSql as error:
+            mistakes.append(Mistake(f"define.{name}", str(error)))
+            found[name] = _expression(name, _expanded(sql, found))  # so that no key that uses it is blamed too
+    return found
+
+
+def _expanded(value: Any, definitions: Mapping[str, str]) -> Any:
+    """Return a TOML value with each `$name` in its SQL replaced."""
+    if isinstance(value, dict):
+        return {key: _expanded(one, definitions) for key, one in value.items()}
+    if isinstance(value, list):
+        return [_expanded(one, definitions) for one in value]
+    return sql_text.with_definitions(value, definitions) if isinstance(value, str) else value
 
 
 def _section[Value](

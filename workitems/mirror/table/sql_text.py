@@ -1,7 +1,7 @@
 """Checks that a value of a profile is one expression, SET list or statement, so that it cannot alter the SQL around it."""
 
 import re
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 
 from psycopg import sql
 
@@ -121,6 +121,14 @@ def a_moment_later(text: str) -> str:
 def with_clock(text: str, clock: str) -> str:
     """Return an expression with the SQL `clock` in place of now() and its synonyms."""
     return _replaced(_replaced(text, _CLOCKS, clock), r"localtimestamp\b(\(\d\))?", f"{clock}::timestamp")
+
+
+def with_definitions(text: str, definitions: Mapping[str, str]) -> str:
+    """Return SQL with each `$name` replaced by the expression that `definitions` has for it, in brackets."""
+    for name, definition in definitions.items():
+        if f"${name}" in text:
+            text = _replaced(text, rf"\${name}(?![\w$])", f"({definition})")
+    return text
 
 
 def _replaced(text: str, pattern: str, by: str) -> str:

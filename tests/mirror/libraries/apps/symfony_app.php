@@ -2,24 +2,38 @@
 // An application of Symfony Messenger, whose command line ../adapter.py describes. Each of its workers is a process.
 // The parts are wired as the framework does it. A message has a `reference`, because each failure changes its row's id.
 
+namespace Symfony\Component\Messenger\Stamp;
+
+require 'Doctrine/DBAL/autoload.php';
+foreach (['Messenger', 'Messenger/Bridge/Doctrine', 'ErrorHandler', 'EventDispatcher', 'PropertyAccess', 'Serializer'] as $part) {
+    require_once "Symfony/Component/$part/autoload.php";
+}
+
+// Debian's release has no chains. From 8.2, a stamp of this name holds the later messages, each of which may be an envelope.
+final class ChainStamp implements StampInterface
+{
+    public array $messages;
+
+    public function __construct(object ...$messages)
+    {
+        $this->messages = $messages;
+    }
+}
+
 namespace App\Message;
 
 use Doctrine\DBAL\DriverManager;
 use Symfony\Component\EventDispatcher\EventDispatcher;
 use Symfony\Component\Messenger\Bridge\Doctrine\Transport\{DoctrineTransport, PostgreSqlConnection};
 use Symfony\Component\Messenger\{Envelope, EventListener, MessageBus, Middleware, Worker};
+use Symfony\Component\Messenger\Exception\MessageDecodingFailedException;
 use Symfony\Component\Messenger\Handler\HandlersLocator;
 use Symfony\Component\Messenger\Retry\RetryStrategyInterface;
-use Symfony\Component\Messenger\Stamp\{DelayStamp, RedeliveryStamp};
+use Symfony\Component\Messenger\Stamp\{ChainStamp, DelayStamp, ErrorDetailsStamp, RedeliveryStamp, SentToFailureTransportStamp};
 use Symfony\Component\Messenger\Transport\Serialization\{Normalizer\FlattenExceptionNormalizer, PhpSerializer, Serializer};
 use Symfony\Component\PropertyInfo\Extractor\ReflectionExtractor;
 use Symfony\Component\Serializer\{Encoder, Normalizer};
 use Symfony\Contracts\Service\{ServiceLocatorTrait, ServiceProviderInterface};
-
-require 'Doctrine/DBAL/autoload.php';
-foreach (['Messenger', 'Messenger/Bridge/Doctrine', 'ErrorHandler', 'EventDispatcher', 'PropertyAccess', 'Serializer'] as $part) {
-    require_once "Symfony/Component/$part/autoload.php";
-}
 
 // The queue of each transport.
 const QUEUES = ['async' => 'default', 'mail' => 'mail', 'urgent' => 'high'];
@@ -34,8 +48,28 @@ final class Pay
     }
 }
 
+final class Ship
+{
+}
+
 final class ValidationError extends \Exception
 {
+}
+
+// From 5.4.54, an envelope does not decode unless each key is the class of its stamps. The receiver then deletes its row.
+final class StrictPhpSerializer extends PhpSerializer
+{
+    public function decode(array $encodedEnvelope): Envelope
+    {
+        $envelope = parent::decode($encodedEnvelope);
+        foreach ($envelope->all() as $key => $stamps) {
+            if ([$key] !== array_unique(array_map(get_class(...), $stamps))) {
+                throw new MessageDecodingFailedException("$key is not the class of its stamps");
+            }
+        }
+
+        return $envelope;
+    }
 }
 
 final class Services implements ServiceProviderInterface
@@ -96,15 +130,48 @@ final class Shop
         $this->failed->setup();
     }
 
-    /** The reference is the id of the message's first row. `$attached` adds what only PHP's serializer can store. */
+    /** The reference is the id of the message's first row. Most of what `$attached` adds, only PHP's serializer can store. */
     public function enqueue(array $payload, int $retries, int $wait, string $transport = 'async', string $attached = ''): string
     {
         $id = $this->database->fetchOne('SELECT last_value + is_called::int FROM messenger_messages_id_seq');
         $day = new \DateTimeImmutable();
-        $message = new Pay($id, $payload, $retries, ['' => null, 'bytes' => "\xff\x00\xfe", 'one object twice' => [$day, $day]][$attached]);
-        $this->transports[$transport]->send(new Envelope($message, [new DelayStamp($wait * 1000)]));
+        $failed = new Envelope(new Ship(), [new ErrorDetailsStamp('Lost', 0, 'parcel'), new SentToFailureTransportStamp('mail')]);
+        $message = new Pay($id, $payload, $retries, match ($attached) {
+            'bytes' => "\xff\x00\xfe",
+            'one object twice', 'a chain and one object twice' => [$day, $day],
+            'the text of a stamp' => serialize($failed->all()),
+            'the beginning of an envelope' => substr(serialize($failed), 0, 200),
+            'an envelope' => serialize(new Envelope(new Ship())),
+            default => null,
+        });
+        $stamps = match ($attached) {
+            'a chain', 'a chain and one object twice' => [new ChainStamp(new Envelope(new Ship(), [new DelayStamp(5)]), new Envelope(new Ship()))],
+            'a chain with a failed message' => [new ChainStamp($failed)],
+            default => [],
+        };
+        $this->transports[$transport]->send(new Envelope($message, [new DelayStamp($wait * 1000), ...$stamps]));
 
         return $id;
+    }
+
+    /** Decode a row as a worker does, and return the body that Symfony would store for it without the stamps of `$class`. */
+    public function encodeAgain(string $id, string $class = ''): string
+    {
+        $body = $this->database->fetchOne('SELECT body FROM messenger_messages WHERE id = ?', [$id]);
+        $serializer = new StrictPhpSerializer();
+
+        return $serializer->encode($serializer->decode(['body' => $body])->withoutAll($class))['body'];
+    }
+
+    /** Rename a key as Fencewatch's earlier releases did. With `$failsAgain`, add the stamp of the next failure. */
+    public function renameFailureStamp(string $id, bool $failsAgain): void
+    {
+        $body = $this->database->fetchOne('SELECT body FROM messenger_messages WHERE id = ?', [$id]);
+        $envelope = unserialize(stripslashes(preg_replace('/SentTo(?=FailureTransportStamp)/', 'OnceIn', $body, 1)));
+        if ($failsAgain) {
+            $envelope = $envelope->with(clone unserialize(stripslashes($body))->last(SentToFailureTransportStamp::class));
+        }
+        $this->database->update('messenger_messages', ['body' => addslashes(serialize($envelope))], ['id' => $id]);
     }
 
     public function work(): void
@@ -119,6 +186,9 @@ final class Shop
         $request = ['method' => 'POST', 'header' => 'Content-Type: application/json', 'ignore_errors' => true, 'timeout' => 86400];
         $context = stream_context_create(['http' => $request + ['content' => json_encode((object) $message->payload)]]);
         $answer = file_get_contents("$this->bankUrl/$message->reference", false, $context);
+        if (isset($message->payload['quotes'])) {
+            $answer .= " $message->attached";
+        }
         match (explode(' ', $http_response_header[0])[1]) {
             '201' => null,
             '422' => throw new ValidationError($answer),
@@ -132,7 +202,7 @@ final class Shop
         $timing = getenv('DEFAULT_TIMING') ? [] : ['redeliver_timeout' => 7 * 86400, 'check_delayed_interval' => 200];
         $connection = new PostgreSqlConnection(['queue_name' => $queue] + $timing, $this->database);
 
-        return new DoctrineTransport($connection, 'json' === getenv('SERIALIZER') ? self::jsonSerializer() : new PhpSerializer());
+        return new DoctrineTransport($connection, 'json' === getenv('SERIALIZER') ? self::jsonSerializer() : new StrictPhpSerializer());
     }
 
     private static function jsonSerializer(): Serializer
