@@ -76,6 +76,21 @@ def test_a_profile_is_unchanged_by_windows_encodings_and_by_being_stored(read) -
         read("#" * (LIMIT_BYTES + 1))
 
 
+def test_a_file_replaces_and_uses_the_expressions_that_a_built_in_profile_defines(read) -> None:
+    extends = 'extends = "symfony-messenger"\n'
+    profile, mistakes = read(f"""{extends}define.queue = "'high' -- why"\nread.tenant_id = "$queue || '$queue'" """)
+    assert (profile.read["tenant_id"], mistakes) == ("('high') || '$queue'", [])
+    assert "coalesce(('high')" in profile.write["requeue"]
+    for text, key in {
+        f'{extends}define.queu = "1"': "define.queu",
+        f'{extends}define.queue = "1) OR (2"': "define.queue",
+        f"{extends}define = 1": "define",
+        f'{extends}read.tenant_id = "$queues"': "read.tenant_id",
+        'extends = "oban"\ndefine.queue = "1"': "define",
+    }.items():
+        assert [one.key for one in read(text)[1]] == [key]
+
+
 def test_the_reference_page_names_every_key_of_a_profile() -> None:
     text = (Path(__file__).parents[3] / "docs/reference/profiles.md").read_text()
     assert [key for key in (*READ, *WRITE) if f"`{key}`" not in text] == []
