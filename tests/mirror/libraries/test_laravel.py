@@ -304,7 +304,7 @@ def test_queue_retry_is_advised_only_if_it_runs_the_job(queue: Laravel, attach) 
     queue.team.run("UPDATE failed_jobs SET connection = 'redis'")
     attached = attach(profile=queue.profile)
     reasons = {name: queue.row(attached, name).why_not["requeue"] for name in payloads}
-    assert {name for name in reasons if reasons[name].endswith("run it elsewhere.")} == {"computed time"}
+    assert {name for name in reasons if reasons[name].lower().endswith("run it elsewhere.")} == {"computed time"}
     assert {name for name in reasons if "anew" in reasons[name]} == {"debounced", "fixed time"}
 
 

@@ -23,6 +23,7 @@ BUILT_IN = 'extends = "symfony-messenger"\n'
 JSON = {"SERIALIZER": "json"}
 NO_QUEUE = "does not show which queue its transport reads"
 COMMAND = "messenger:failed:retry"
+ELSEWHERE = "Run it elsewhere."
 FAILURE_STAMP = "Symfony\\Component\\Messenger\\Stamp\\SentToFailureTransportStamp"
 
 
@@ -118,6 +119,30 @@ def test_it_happened_keeps_the_row_that_holds_the_rest_of_a_chain(queue, attach_
     assert (queue.of(single, "queue_name"), queue.of(chain, "queue_name")) == (None, "failed")
 
 
+@pytest.mark.every_commit
+def test_a_message_that_only_symfonys_command_can_rerun_leaves_without_an_alarm(queue, attach_queue) -> None:
+    (item,) = fail_once(queue, queue.enqueue(FAILS, transport="urgent"))
+    attached = attach_queue()
+    attached.let_settle()
+    attached.deny(item)
+    attached.act(item, "run_elsewhere")
+    assert f"Run bin/console {COMMAND} <id> now" in attached.text(attached.page(item))
+    queue.team.run("DELETE FROM messenger_messages")  # as that command does when the handler has ended
+    attached.scan()
+    assert (attached.items()[item], attached.alarms()) == ("gone", {})
+
+
+def test_a_rerun_asks_about_a_delivery_that_outlasted_its_timeout(queue, attach_queue) -> None:
+    queue.freeze_worker(job := queue.enqueue({"later_runs": "fails"}))
+    queue.let_pass("40 days", job)
+    (item,) = fail_once(queue, job)
+    attached = attach_queue()
+    assert (queue.bank.runs[job], queue.row(attached, job).state) == (2, "dead")
+    attached.let_settle()
+    attached.deny(item)
+    assert attached.send(attached.form(item, "redrive"), worker_exited="").status_code == 422
+
+
 def test_a_stamp_in_a_nested_envelope_or_in_an_error_is_not_the_messages_own(queue, attach_queue) -> None:
     waiting = queue.enqueue(later=True, attached="a chain with a failed message")
     retrying = queue.enqueue(FAILS | {"quotes": True}, retries=True, attached="the text of a stamp")
@@ -147,7 +172,7 @@ def test_a_rerun_repairs_a_stamp_whose_key_an_earlier_release_has_renamed(queue,
     attached.redrive(*items[:2])
     assert [queue.call("encodeAgain", item) for item in items[:2]] == wanted
     reason = queue.row(attached, unknown).why_not["requeue"]
-    assert (NO_QUEUE in reason, COMMAND in reason) == (True, False), "that command would delete the row"
+    assert (NO_QUEUE in reason, ELSEWHERE in reason) == (True, False), "Symfony's command would delete the row"
 
 
 def test_a_profile_with_a_copy_of_the_write_that_renamed_the_key_is_refused(queue, tmp_path: Path) -> None:
@@ -188,7 +213,7 @@ def test_another_transport_than_async_is_rerun_only_to_a_queue_that_another_row_
     for job in jobs.values():
         reason = queue.row(attached, job).why_not["requeue"]
         assert NO_QUEUE in reason
-        assert COMMAND in reason
+        assert ELSEWHERE in reason
     waiting = {name: queue.enqueue(later=True, transport=name) for name in jobs}
     attached.ours.execute("UPDATE mirrored_row SET relabel_at = relabel_at - interval '1 minute'")
     attached.scan()
