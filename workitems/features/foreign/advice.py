@@ -3,16 +3,21 @@
 import json
 from collections.abc import Collection, Mapping
 
+from fencewatch.workitems.jobs.classification.classifier import HEARD_OF
 from fencewatch.workitems.jobs.classification.outcome import Outcome
+from fencewatch.workitems.jobs.classification.statuses import CANCELLED
 
 STATUS_KEYS = {"happened": "succeeded", "did_not_happen": "refused", "pending": "pending"}  # and their outcomes' kinds
 ABSENCE = 'If this lookup sees every call of your workers, write not_found = "did not happen"'
-CHECK = "Check the address, the account and the statuses: fencewatch keeper --check --try-lookups"
+ANY_ID = "Let the query return no row for an id that it does not know, and no error"
+UNKNOWN_ID = (
+    'If the target answers so for each id that it does not know, quote that reply: not_found_text = "ITS WORDS"'
+)
+USE_THE_ID = "Correct url or query, so that its result depends on the job's id"
 MATCH = (
     "Let your workers send a value that no other operation has, and name its field, as in"
     ' match = { "metadata.operation_id" = "{operation_id}" }'
 )
-MEMORY = 'Say how long the target keeps its records, as in remembers_records = "45d"'
 PAGING = (
     "Say how the target pages, as in paging = { size = 100 }. For a suggestion, run"
     " fencewatch keeper --check --try-lookups"
@@ -54,8 +59,25 @@ def on_columns(columns: Collection[str]) -> str:
 
 
 def on_successes(placeholders: Collection[str]) -> str:
-    """Return the advice for a lookup that has no success to be tested on."""
+    """Return the advice for a lookup that has no success to be tried on."""
     return f"Name an earlier operation that has happened, as in {success_line(placeholders)}"
+
+
+def on_missed_success(placeholders: Collection[str]) -> str:
+    """Return the advice for a lookup that does not find a job which has succeeded."""
+    return (
+        "Check the address and the account, with fencewatch keeper --check --try-lookups. If they are right, name an"
+        f" operation that happened shortly before, as in {success_line(placeholders)}"
+    )
+
+
+def on_unique(columns: Collection[str]) -> str:
+    """Return the advice for a lookup that names a job by these columns, and not by its id."""
+    names = sorted(columns)
+    return (
+        f"If no other job ever has the same {' and '.join(names)}, not even a deleted one, write"
+        f" unique = {json.dumps(names)}. Otherwise let your workers send the job's id, and look that up"
+    )
 
 
 def success_line(placeholders: Collection[str]) -> str:
@@ -72,8 +94,9 @@ def on_record(outcome: Outcome, named: Mapping[str, str]) -> dict[str, str]:
         key: json.dumps([*(word for word in named if named[word] == kind), status or "THE STATUS"])
         for key, kind in STATUS_KEYS.items()
     }
+    if_success = f"If it proves this job's effect, write happened = {lines['happened']}. "
+    if_final = f"If it is a failure that the target never retries, write did_not_happen = {lines['did_not_happen']}"
     return {
         "answer": f"the file does not name the status {status}".strip(),
-        "advice": f"If it proves this job's effect, write happened = {lines['happened']}. If it is a final failure,"
-        f" write did_not_happen = {lines['did_not_happen']}",
+        "advice": if_final if HEARD_OF.get(status) == "refused" and status not in CANCELLED else if_success + if_final,
     }

@@ -45,9 +45,6 @@ class AttachedRows:
                 key=key or (),
                 item_id=item_id,
                 is_tenant_made_up="tenant_id" not in profile.read,
-                # A built-in profile lacks `succeed` only if that would have to delete the row.
-                has_kept_successes=not profile.removes("succeed")
-                and (profile.library is None or "succeed" in profile.write),
             )
 
     def successes(self, row: Row | None, *, same: Collection[str]) -> list[Row]:

@@ -9,7 +9,6 @@ from fencewatch.workitems.features.foreign import paging
 from fencewatch.workitems.features.foreign.json_paths import values_at
 from fencewatch.workitems.features.foreign.lookup import LookUp
 from fencewatch.workitems.features.foreign.replies import Finding
-from fencewatch.workitems.features.foreign.statuses import PLAIN
 from fencewatch.workitems.jobs.classification.json_replies import at, json_of
 from fencewatch.workitems.jobs.providers.lookup_rules import EFFECTS, has_further_page
 from fencewatch.workitems.states import Verdict
@@ -75,6 +74,8 @@ def lines_to_add(job_type: str, look_up: LookUp, successes: Sequence[Sample], ma
     if accounts:
         declared = owner.account - owner.undeclared - {"tenant_id"}
         yield f"account = {json.dumps(sorted(accounts | declared))}  # if they say whose records are searched"
+    if not owner.is_unique and (names := sorted(owner.identity - accounts)):
+        yield f"unique = {json.dumps(names)}  # if no other job ever has the same, not even a deleted one"
     if columns := owner.undeclared - accounts:
         declared = owner.placeholders - owner.undeclared - owner.account - {"operation_id"}
         yield f"same_for_all_attempts = {json.dumps(sorted(columns | declared))}  # if no attempt changes them"
@@ -111,7 +112,7 @@ def _on_record(look_up: LookUp, sample: Sample, *, is_refund: bool) -> Iterator[
         return
     if not reader.statuses.field and field not in ("status", "state"):
         yield f'status_field = "{field}"'
-    status, known = str(values_at(record, field)[0]).lower(), reader.statuses.named or PLAIN
+    status, known = str(values_at(record, field)[0]).lower(), reader.statuses.known
     if status not in known and _PRINTED.fullmatch(status):
         words = [*(word for word, kind in reader.statuses.named.items() if kind == "succeeded"), status]
         yield f"happened = {json.dumps(words)}  # if this status proves the effect"

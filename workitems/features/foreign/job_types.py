@@ -29,6 +29,9 @@ from fencewatch.workitems.text.spelling import nearest
 from fencewatch.workitems.verbs import TAKES_TWO
 
 MAX_JOB_TYPES = 100
+# Part of the fingerprint of a job type with a lookup. Raise it when a verdict needs more proof: stored answers then no
+# longer count, and keepers of earlier releases stop asking.
+_LOOKUP_RULES = 2
 TARGETS = {
     "unprotected": Target.D,
     "drops repeats": Target.C,
@@ -222,6 +225,7 @@ def _job_type(tables: Table, name: str, *, is_any_name: bool, with_lookup: bool 
     payloads = Payloads.read(table.table("payloads")) if "payloads" in table else None
     # Variables are hashed by name, not value, so a new password keeps the fingerprint and its hash is never stored.
     whole = [row, table.values.get("reconcile"), table.values.get("payloads"), payloads and payloads.schema]
+    whole += [_LOOKUP_RULES] if "reconcile" in table else []
     row["fingerprint"] = hashlib.sha256(json.dumps(whole, sort_keys=True, default=str).encode()).hexdigest()
     return Declared(name=name, row=row, look_up=look_up, payloads=payloads, table=table)
 

@@ -1,19 +1,22 @@
-"""Reconciles foreign workers' items by the lookup that a file declares, and demands proof of "did not happen"."""
+"""Reconciles foreign workers' items by the lookup that a file declares. A verdict needs a passed trial (trial.py)."""
 
-from collections.abc import Sequence
+import time
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
+from itertools import chain, islice
 
-from fencewatch.workitems.features.foreign import advice
+from fencewatch.workitems.features.foreign import advice, trial
 from fencewatch.workitems.features.foreign.replies import Finding, Reader, doubted
 from fencewatch.workitems.features.foreign.rows import Row, Rows, Values
 from fencewatch.workitems.features.foreign.sources import SourceError
+from fencewatch.workitems.features.foreign.trial import Control, Objection
 from fencewatch.workitems.jobs.providers.lookup_rules import EFFECTS, why_404_is_no_absence
 from fencewatch.workitems.jobs.reconcile import Answer, cannot_tell
 from fencewatch.workitems.mirror.table.table import NO_TENANT
 from fencewatch.workitems.states import Verdict
 
-_SURELY_REMEMBERED = 86_400  # seconds, if the file does not say
+TRIAL_VALID_SECONDS = 60.0
 _COMPARED = 2  # a double is compared with this many of the oldest successes, and as many of the newest
 
 
@@ -25,6 +28,7 @@ class LookUp:
     strip_prefix: str
     remembers: int | None
     known: Sequence[tuple[Values, datetime]] = field(repr=False)  # the successes that the file names
+    _passed_at: dict[tuple[str | None, ...], float] = field(default_factory=dict, repr=False, compare=False)
 
     @property
     def placeholders(self) -> set[str]:
@@ -51,7 +55,7 @@ class LookUp:
             if is_unclear:
                 return found.answer
             is_absent = found.answer.verdict == Verdict.DID_NOT_HAPPEN
-            answer = self._proved(found, row, rows) if is_absent else self._counted(found, row, rows)
+            answer = self._proved(found, row, rows) if is_absent else self._believed(found, row, rows)
         except SourceError as error:
             return found.answer if is_unclear else doubted(found.answer, str(error))
         return replace(answer, evidence={**answer.evidence, "named_by": named_by}) if named_by else answer
@@ -88,6 +92,35 @@ class LookUp:
             return "the operation id lacks the file's strip_prefix"
         return next((f"the row has no {name}" for name, value in identifiers.items() if not value), "")
 
+    def _control(self, success: Row) -> Control:
+        return Control(success.values, self.find(success.values))
+
+    def _objection(self, row: Row, successes: Iterable[Control], *, like: Values | None = None) -> Objection | None:
+        """Return why the lookup fails its trial, or None. A pass serves the other jobs of a row's account for a while."""
+        account = tuple(row.values.get(name) for name in sorted(self.reader.ownership.account))
+        now = time.monotonic()
+        for one, at in self._passed_at.copy().items():  # a copy, because lookups run in several threads
+            if now - at >= TRIAL_VALID_SECONDS:
+                self._passed_at.pop(one, None)
+        if account in self._passed_at:
+            return None
+        objection = trial.run(self, islice(successes, trial.SUCCESSES), like=like).objection
+        if objection is None:
+            self._passed_at[account] = now
+        return objection
+
+    def _believed(self, found: Finding, row: Row, rows: Rows) -> Answer:
+        """Return "happened" only if the lookup passes its trial. A success of any account serves for that."""
+
+        def controls() -> Iterator[Control]:  # lazy, so that a recent pass saves the search too
+            successes = self.successes(row, rows) or self.successes(None, rows)
+            others = [one for one in successes if self.identifiers(one.values) != self.identifiers(row.values)]
+            yield from map(self._control, _in_order_of_trial(others, row))
+
+        if objection := self._objection(row, controls(), like=row.values):
+            return _objected(found.answer, objection)
+        return self._counted(found, row, rows)
+
     def _proved(self, found: Finding, row: Row, rows: Rows) -> Answer:
         """Return "did not happen" only if the lookup, as it is now, would have found the effect."""
         owner = self.reader.ownership
@@ -103,44 +136,39 @@ class LookUp:
             return doubted(
                 found.answer, "an earlier attempt may have had another value", advice.on_columns(owner.undeclared)
             )
-        # The successes next to the item show that the workers marked their calls then, and used this account.
+        # The successes next to the item show that the workers marked their calls then and used this account, and that
+        # the target still has records of that age.
         successes = self.successes(row, rows)
-        older = next((one for one in successes if one.age >= row.age), None)
-        later = next((one for one in reversed(successes) if one.age < row.age), None)
-        kinds: set[str] = set()
-        for when, success in {"before": older, "after": later}.items():
-            test = self.find(success.values) if success else None
-            if test and (doubt := _why_test_fails(found, test, when)):
-                return doubt
-            kinds |= test.kinds if test else set()
-        if found.kinds and successes and not kinds & {"succeeded", "pending"}:
-            return doubted(found.answer, "no known success reads as one, so the statuses may be wrong", advice.CHECK)
-        if not older and (doubt := self._why_untested(found, row, finds_later=later is not None)):
-            return doubt
+        neighbours = _neighbours(successes, row)
+        if "before" not in neighbours:
+            columns = owner.account & owner.undeclared
+            line = advice.on_columns(columns) if columns else advice.on_successes(self.placeholders)
+            return doubted(found.answer, "no success from before this item is left to try the lookup on", line)
+        controls = []
+        for when, success in neighbours.items():
+            controls.append(self._control(success))
+            if objection := self._why_neighbour_fails(found, controls[-1].found, when):
+                return _objected(found.answer, objection)
+        further = map(self._control, _in_order_of_trial(successes, row)[len(controls) :])
+        if objection := self._objection(row, chain(controls, further)):
+            return _objected(found.answer, objection)
         # An outage may have ended in between. Asking again also keeps the answer as late as it can be.
         again = self.find(row.values)
         if again.answer.verdict != Verdict.DID_NOT_HAPPEN:
             return self._counted(again, row, rows)
         if again.answer != found.answer or again.has_strangers != found.has_strangers:
             return doubted(again.answer, "the answer changed while the lookup was tested")
-        how = "the lookup finds a known success" if successes else "the reply that the file declares"
-        return replace(found.answer, evidence={**found.answer.evidence, "proof": how})
+        return replace(found.answer, evidence={**found.answer.evidence, "proof": "the lookup finds a known success"})
 
-    def _why_untested(self, found: Finding, row: Row, *, finds_later: bool) -> Answer | None:
-        """Return the doubt about an item that no success precedes, unless the reply can do without that test."""
-        owner, but = self.reader.ownership, "no success from before this item is left to test the lookup on"
-        if self.remembers is None and row.age > _SURELY_REMEMBERED:
-            return doubted(found.answer, f"{but}, so the target may have forgotten it", advice.MEMORY)
-        if finds_later:
-            is_enough = found.stands_alone or (owner.is_by_address and not found.is_list)
-        else:
-            is_enough = found.stands_alone and row.has_kept_successes and not owner.undeclared
-        if is_enough and not found.has_strangers:
-            return None
-        columns = owner.account & owner.undeclared
-        return doubted(
-            found.answer, but, advice.on_columns(columns) if columns else advice.on_successes(self.placeholders)
-        )
+    def _why_neighbour_fails(self, found: Finding, neighbour: Finding, when: str) -> Objection | None:
+        if "error" in neighbour.answer.evidence:
+            return trial.failure_of(neighbour, "a known success")
+        if neighbour.kinds <= {"refused"}:
+            but = f"the lookup does not find a known success from {when} this item either"
+            return {"but": but, "advice": advice.on_missed_success(self.placeholders)}
+        if neighbour.is_list and found.reply is not None and not found.is_list:
+            return {"but": why_404_is_no_absence(found.reply, is_of_list=True)}
+        return None
 
     def _counted(self, found: Finding, row: Row, rows: Rows) -> Answer:
         """Return an answer, unless it takes for a double what every success shows, such as a booking's two lines."""
@@ -157,16 +185,21 @@ class LookUp:
         return found.answer
 
 
-def _why_test_fails(found: Finding, test: Finding, when: str) -> Answer | None:
-    if "error" in test.answer.evidence:
-        return cannot_tell(**{**found.answer.evidence, **test.answer.evidence})
-    if not test.kinds:
-        return doubted(
-            found.answer, f"the lookup does not find a known success from {when} this item either", advice.CHECK
-        )
-    if test.is_list and found.reply is not None and not found.is_list:
-        return doubted(found.answer, why_404_is_no_absence(found.reply, is_of_list=True))
-    return None
+def _neighbours(successes: Sequence[Row], row: Row) -> dict[str, Row]:
+    """Return the nearest success "before" a row and the nearest "after" it. `successes` has the newest first."""
+    before = next((one for one in successes if one.age >= row.age), None)
+    after = next((one for one in reversed(successes) if one.age < row.age), None)
+    return {when: one for when, one in (("before", before), ("after", after)) if one}
+
+
+def _in_order_of_trial(successes: Sequence[Row], row: Row) -> list[Row]:
+    """Return a row's neighbours, and then the other successes from the oldest, which is the least likely to be pending."""
+    neighbours = list(_neighbours(successes, row).values())
+    return neighbours + [one for one in reversed(successes) if one not in neighbours]
+
+
+def _objected(answer: Answer, objection: Objection) -> Answer:
+    return cannot_tell(**{**doubted(answer, "the lookup has not passed its trial").evidence, **objection})
 
 
 def _effects(found: Finding) -> int:

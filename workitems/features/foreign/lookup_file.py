@@ -17,7 +17,16 @@ from fencewatch.workitems.features.foreign.toml_file import Table
 
 _KEYS = (
     *("url", "headers", "method", "body", "oauth", "database", "query", "timeout"),
-    *("unique_across_tenants", "strip_prefix", "match", "same_for_all_attempts", "account", "list_field", "paging"),
+    *(
+        "unique_across_tenants",
+        "strip_prefix",
+        "match",
+        "unique",
+        "same_for_all_attempts",
+        "account",
+        "list_field",
+        "paging",
+    ),
     *("status_field", "effect_field", "happened", "did_not_happen", "pending", "without_status"),
     *("not_found", "not_found_text", "remembers_records", "known_success"),
 )
@@ -62,12 +71,12 @@ def _ownership(table: Table, source: Url | Query, address: str) -> Ownership:
     if not (is_vouched or isinstance(table.values.get("match", {}), dict)):
         table.refuse("match", f'must be "{address}", or a table such as {{ reference = "{{operation_id}}" }}.')
     match = {} if is_vouched else dict(_fields(table.table("match")))
-    same, account = set(table.texts("same_for_all_attempts")), set(table.texts("account"))
-    owner = Ownership.of(source, match, same=same, account=account, is_vouched=is_vouched)
+    same, unique, account = (set(table.texts(key)) for key in ("same_for_all_attempts", "unique", "account"))
+    owner = Ownership.of(source, match, same=same, unique=unique, account=account, is_vouched=is_vouched)
     if not owner.identity:
         form = ":operation_id outside quotes" if address == "query" and not match else "{operation_id}"
         table.refuse("match" if match else address, f"must have {form}, or a column that is as unique.")
-    for key, columns in (("same_for_all_attempts", same), ("account", account)):
+    for key, columns in (("same_for_all_attempts", same), ("unique", unique), ("account", account)):
         if not columns <= owner.placeholders:
             names = ", ".join(sorted(owner.placeholders))
             table.refuse(key, f"may name only the lookup's placeholders, without braces: {names}.")

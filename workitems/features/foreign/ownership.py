@@ -25,12 +25,20 @@ class Ownership:
     identity: set[str]  # those that together name the operation
     account: set[str]  # a success that tests the lookup must have the same values for these
     undeclared: set[str]  # the columns that may differ between attempts, for all that the file says
+    is_unique: bool  # `identity` is the operation id, or the file says that no other job has its values
     is_by_address: bool  # the URL or query names this operation alone
     is_vouched: bool  # the file says so, by match = "url" or "query"
 
     @classmethod
     def of(
-        cls, source: Url | Query, match: Mapping[str, Template], *, same: set[str], account: set[str], is_vouched: bool
+        cls,
+        source: Url | Query,
+        match: Mapping[str, Template],
+        *,
+        same: set[str],
+        unique: set[str],
+        account: set[str],
+        is_vouched: bool,
     ) -> Self:
         """Give each placeholder its role by its place, and by the file's lists. A column's name plays no part."""
         matched = {name for template in match.values() for name in template.placeholders}
@@ -39,7 +47,7 @@ class Ownership:
         if isinstance(source, Url) and source.of_request - account:  # then a column in a header is an account
             account |= placeholders - source.of_request - matched - same - {"operation_id"}
         naming = (matched if match else placeholders) - account
-        identity = naming & {"operation_id"} or naming & same or naming
+        identity = naming & {"operation_id"} or naming & unique or naming & same or naming
         undeclared = placeholders - same - account - {"operation_id"}
         is_by_id = source.url.ends_with("operation_id") if isinstance(source, Url) else "operation_id" in identity
         return cls(
@@ -48,6 +56,7 @@ class Ownership:
             identity=identity,
             account=account | (undeclared - identity if len(identity) == 1 else undeclared),  # any may be one
             undeclared=undeclared,
+            is_unique="operation_id" in identity or identity == unique - account,
             is_by_address=is_vouched or is_by_id,
             is_vouched=is_vouched,
         )

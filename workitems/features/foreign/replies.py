@@ -1,4 +1,4 @@
-"""Reads one reply or one set of rows of a declared lookup. lookup.py decides whether an absence in it is proved.
+"""Reads one reply or one set of rows of a declared lookup. lookup.py decides whether to believe it.
 
 Evidence holds fixed strings and words from the file, but never a value from a response. `stray` marks a reply that may
 not be the target's, or is not its answer to the question.
@@ -27,6 +27,7 @@ from fencewatch.workitems.states import Verdict
 PAUSE = "pause_seconds"  # evidence key: the seconds for which the remote system asked to get no requests
 _MAX_ROWS = 100
 _DEFAULT_PAUSE = 60.0
+_OF_UNKNOWN_IDS = (200, 400, 404, 410, 422)  # the HTTP statuses with which targets answer an unknown id
 
 
 @dataclass(frozen=True)
@@ -39,7 +40,7 @@ class Finding:
     is_list: bool = False
     has_strangers: bool = False  # it has records that are not known to be the operation's
     kinds: frozenset[str] = frozenset()  # of the outcomes of the records that may be the operation's
-    stands_alone: bool = False  # its "did not happen" counts even if no earlier success can test the lookup
+    says_not_found: bool = False  # the target does not know the id, in words that need not prove an absence
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -60,8 +61,7 @@ class Reader:
         try:
             if isinstance(self.source, Query):
                 rows, blind_because = self.source.records(identifiers, maximum=_MAX_ROWS)
-                found = self._of_records(rows, identifiers, blind_because, counts=self.source.shows_each_row)
-                return replace(found, stands_alone=bool(rows) and self.ownership.is_by_address)
+                return self._of_records(rows, identifiers, blind_because, counts=self.source.shows_each_row)
             reply = self.source.get(identifiers, limit=MAX_REPLY_BYTES)
         except (SourceError, NotSent) as error:
             return Finding(cannot_tell(error=str(error)))
@@ -69,14 +69,18 @@ class Reader:
             found = Finding(self._of_404(reply, self.source.url.has_slash_in_path(identifiers)))
         else:
             found = self._of_body(reply, identifiers) if reply.status_code == 200 else Finding(_of_status(reply))
-        has_text = bool(self.not_found_text) and self.not_found_text.encode() in reply.content
-        # A filtered list is also empty for a wrong account or an unmarked call. Stripe's refunds of a charge are not.
-        is_of_charge = at(json_of(reply), "object") == "list" and "charge" in reply.request.url.params
-        is_direct = is_of_charge if found.is_list else self.ownership.is_by_address
         answer = replace(found.answer, evidence={"status": reply.status_code, **found.answer.evidence})
-        return replace(
-            found, answer=answer, reply=reply, stands_alone=is_direct and (has_text or any(map(_has_id, found.records)))
-        )
+        return replace(found, answer=answer, reply=reply, says_not_found=not found.is_list and self._is_unknown(reply))
+
+    def _is_unknown(self, reply: httpx.Response) -> bool:
+        """Return whether the target rejects an id as unknown. Many do so for a list whose parent does not exist."""
+        if reply.status_code == httpx.codes.NOT_FOUND and not lookup_rules.why_404_is_no_absence(
+            reply, is_of_list=False
+        ):
+            return True
+        has_text = bool(self.not_found_text) and self.not_found_text.encode() in reply.content
+        is_stripes = at(json_of(reply), "error", "code") == "resource_missing"
+        return reply.status_code in _OF_UNKNOWN_IDS and (has_text or is_stripes)
 
     def _of_404(self, reply: httpx.Response, has_slash: bool) -> Answer:
         but = lookup_rules.why_404_is_no_absence(reply, is_of_list=bool(self.list_field))

@@ -1,4 +1,4 @@
-"""The rows that a lookup reads in the work table: the one that it asks about, and successes to test itself on."""
+"""The rows that a lookup reads in the work table: the one that it asks about, and successes for its trial."""
 
 import contextlib
 import json
@@ -30,7 +30,6 @@ class Row:
     item_id: int | None = None  # of the item that mirrors it
     is_gone: bool = False
     is_tenant_made_up: bool = False
-    has_kept_successes: bool = True  # False if its queue deletes each job that succeeds
 
 
 class Selection(NamedTuple):

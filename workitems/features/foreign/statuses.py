@@ -18,11 +18,10 @@ from fencewatch.workitems.jobs.classification.classifier import (
 from fencewatch.workitems.jobs.classification.json_replies import at, names_an_error, reference_in
 from fencewatch.workitems.jobs.classification.outcome import Outcome
 
-PLAIN = {
-    **dict.fromkeys(("succeeded", "success", "successful", "complete", "completed", "done"), "succeeded"),
-    **dict.fromkeys(("paid", "sent", "delivered"), "succeeded"),
-    **dict.fromkeys(("failed", "failure", "declined", "denied", "refused", "rejected"), "refused"),
-}
+# These count unless the file has `happened`. There is no such list of failures, because a target may retry one.
+PLAIN = dict.fromkeys(
+    ("succeeded", "success", "successful", "complete", "completed", "done", "paid", "sent", "delivered"), "succeeded"
+)
 _UNDER_WAY = {word: kind for word, kind in HEARD_OF.items() if kind == "pending"}  # these make no verdict
 _OF_REQUESTS = {*OF_ENVELOPES, "succeeded", "complete", "completed", "done", "failed"}  # a search can have these too
 _REQUEST = httpx.Request("GET", "/")  # the classifier is stricter with the response to a GET
@@ -35,6 +34,16 @@ class Statuses:
     field: str
     named: Mapping[str, str]
     trusts_presence: bool
+
+    @property
+    def names_successes(self) -> bool:
+        """True if the file has `happened`."""
+        return "succeeded" in self.named.values()
+
+    @property
+    def known(self) -> Mapping[str, str]:
+        """The kind of outcome for each status that counts."""
+        return self.named if self.names_successes else {**PLAIN, **self.named}
 
     @property
     def is_in_list(self) -> bool:
@@ -69,10 +78,11 @@ class Statuses:
 
     def _classify(self, record: Mapping[str, Any]) -> Outcome:
         reply = as_reply(record)
-        outcome, status = classify_declared(reply, {**_UNDER_WAY, **(self.named or PLAIN)}), status_in(reply)
+        outcome, status = classify_declared(reply, {**_UNDER_WAY, **self.known}), status_in(reply)
         if outcome.code == "unknown_status":  # any other text may be private
             return Outcome.doubt(f"unknown_status:{status if status in HEARD_OF else ''}")
-        return Outcome.doubt("no_status") if outcome.kind == "succeeded" and self.named and not status else outcome
+        is_unnamed = outcome.kind == "succeeded" and self.names_successes and not status
+        return Outcome.doubt("no_status") if is_unnamed else outcome
 
 
 def agreed(parts: Sequence[Outcome]) -> Outcome:

@@ -1,69 +1,91 @@
-"""Tries a job type's lookup on rows that have succeeded, for `fencewatch keeper --check --try-lookups`. Nothing is stored."""
+"""The trial of a lookup: it is believed only if it tells a job that has succeeded from a job that never ran.
 
-import re
-import secrets
-from collections.abc import Callable
-from dataclasses import replace
-from uuid import uuid4
+The keeper and `fencewatch keeper --check --try-lookups` both call `run`. A control that fails is no pass.
+"""
 
-from fencewatch.workitems.features.foreign import advice, guesses
-from fencewatch.workitems.features.foreign.lookup import LookUp
-from fencewatch.workitems.features.foreign.rows import Row, Rows
-from fencewatch.workitems.jobs.providers.lookup_rules import EFFECTS
-from fencewatch.workitems.jobs.reconcile import Answer
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from fencewatch.workitems.features.foreign import advice
+from fencewatch.workitems.features.foreign.made_up import unlike
+from fencewatch.workitems.features.foreign.replies import PAUSE, Finding
+from fencewatch.workitems.features.foreign.rows import Values
 from fencewatch.workitems.states import Verdict
 
-_TRIED = 3
+if TYPE_CHECKING:
+    from fencewatch.workitems.features.foreign.lookup import LookUp
+
+SUCCESSES = 3  # the most that one trial asks about
+
+type Objection = Mapping[str, Any]  # evidence for "cannot tell": `but` or `error`, and `advice`
 
 
-def try_out(job_type: str, look_up: LookUp, rows: Rows, *, say: Callable[[str], None]) -> bool:
-    """Say what the lookup concludes, without any id, and the lines that it seems to lack. Raises SourceError.
+class Control(NamedTuple):
+    """A job whose true answer is known, and what the lookup says about it."""
 
-    Return whether it tells a success from an operation that never ran.
+    values: Values
+    found: Finding
+
+
+@dataclass(frozen=True)
+class Result:
+    """The end of a trial. The lookup has passed unless there is an `objection`."""
+
+    objection: Objection | None
+    made_up: Control | None = None  # None if the trial ended before this control
+
+
+def run(look_up: LookUp, successes: Iterable[Control], *, like: Values | None = None) -> Result:
+    """Try a lookup on `successes` until one reads as "happened", and then on a made-up job.
+
+    The made-up job is that success under another id. Pass as `like` a job that the lookup has just found, to copy that
+    one instead: the trial then also covers its account.
     """
-    successes = look_up.successes(None, rows)[:_TRIED]
-    if not successes:
-        say("No succeeded row has the values that the lookup needs, so it was not tried.")
-        say(f"{advice.on_successes(look_up.placeholders)}.")
-        return False
-    answers = [look_up.ask(row, rows) for row in successes]
-    for answer in answers:
-        say(f"A succeeded row: {_words(answer)}")
-    values = successes[0].values
-    made_up = {name: _unlike(values[name] or "") for name in look_up.reader.ownership.identity}
-    never_ran = replace(successes[0], values={**values, **made_up}, age=0.0, attempts=1)
-    other = look_up.ask(never_ran, rows)
-    say(f"A made-up {' and '.join(sorted(made_up))}: {_words(other)}")
-    verdicts = {answer.verdict for answer in answers}
-    if Verdict.HAPPENED in verdicts and not any(EFFECTS in answer.evidence for answer in answers):
-        say("This lookup would not see a second effect.")
-    _suggest(job_type, look_up, [*successes, never_ran], say)
-    return Verdict.HAPPENED in verdicts and Verdict.DID_NOT_HAPPEN not in verdicts and other.verdict != Verdict.HAPPENED
+    missed: list[Control] = []
+    for success in successes:
+        if success.found.answer.verdict == Verdict.HAPPENED:
+            made_up = ask_about_made_up(look_up, like or success.values)
+            return Result(_why_made_up_fails(made_up.found) or _why_not_unique(look_up), made_up)
+        if "error" in success.found.answer.evidence:
+            return Result(failure_of(success.found, "a known success"))
+        missed.append(success)
+    if not missed:
+        but = "no succeeded job is left to try the lookup on"
+        return Result({"but": but, "advice": advice.on_successes(look_up.placeholders)})
+    lines = (one.found.answer.evidence.get("advice") for one in missed if one.found.records)
+    line = next(filter(None, lines), advice.on_missed_success(look_up.placeholders))
+    return Result({"but": "the lookup does not show that a known success has happened", "advice": line})
 
 
-def _suggest(job_type: str, look_up: LookUp, rows: list[Row], say: Callable[[str], None]) -> None:
-    """Say what the replies about `rows` suggest. The last row is made up, and the others have succeeded."""
-    *successes, made_up = (guesses.Sample(look_up.identifiers(row.values), look_up.find(row.values)) for row in rows)
-    if warning := guesses.warning_on_kind(job_type, successes):
-        say(warning)
-    elif lines := list(guesses.lines_to_add(job_type, look_up, successes, made_up)):
-        say("The replies suggest these lines. Check each against the target's documentation, add it, and try again:")
-        for line in lines:
-            say(f"  {line}")
+def failure_of(found: Finding, job: str) -> Objection:
+    """Return the objection for a control that got no usable reply. `job` names that control."""
+    evidence = found.answer.evidence
+    cause = evidence.get("error") or evidence.get("but") or evidence["answer"]
+    return {"error": f"{cause}, when asked about {job}"} | ({PAUSE: evidence[PAUSE]} if PAUSE in evidence else {})
 
 
-def _unlike(value: str) -> str:
-    """Return another value of the same form, so that the target does not refuse it as malformed."""
-    if value.isdecimal():
-        return str(2_000_000_000 + secrets.randbelow(100_000_000))
-    if re.fullmatch(r"[0-9a-f]{8}-[0-9a-f-]{27}", value):
-        return str(uuid4())
-    return re.sub(r"([0-9A-Za-z]{8})?$", secrets.token_hex(4), value, count=1)
+def ask_about_made_up(look_up: LookUp, real: Values) -> Control:
+    """Ask about a job that never ran, and differs from a `real` one only in the values that name it."""
+    values, sent = dict(real), look_up.identifiers(real)
+    for name in look_up.reader.ownership.identity:
+        values[name] = (real[name] or "").removesuffix(sent[name]) + unlike(sent[name])  # keeps `strip_prefix`
+    return Control(values, look_up.find(values))
 
 
-def _words(answer: Answer) -> str:
-    evidence = answer.evidence
-    cause = ", but ".join(str(evidence[key]) for key in ("answer", "but", "error") if evidence.get(key))
-    count = f", {evidence[EFFECTS]} times" if evidence.get(EFFECTS, 1) != 1 else ""
-    advice = f" {evidence['advice']}." if "advice" in evidence else ""
-    return f"{answer.verdict.replace('_', ' ')} ({cause}{count}).{advice}"
+def _why_made_up_fails(found: Finding) -> Objection | None:
+    if found.kinds & {"succeeded", "pending"}:
+        return {"but": "the lookup also finds a made-up job", "advice": advice.USE_THE_ID}
+    if found.answer.evidence.keys() & {"error", "stray"} and not found.says_not_found:
+        line = advice.UNKNOWN_ID if found.reply is not None else advice.ANY_ID
+        return {**failure_of(found, "a made-up job"), "advice": line}
+    return None
+
+
+def _why_not_unique(look_up: LookUp) -> Objection | None:
+    """Object to a lookup by a value that a job may share with one whose row is gone. No control could show that."""
+    owner = look_up.reader.ownership
+    if owner.is_unique:
+        return None
+    but = f"another job may have had the same {' and '.join(sorted(owner.identity))}"
+    return {"but": but, "advice": advice.on_unique(owner.identity)}

@@ -18,7 +18,7 @@ from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.features.foreign import job_types, runner
 from fencewatch.workitems.features.foreign.sources import SourceError
 from fencewatch.workitems.features.foreign.toml_file import BadFile
-from fencewatch.workitems.features.foreign.trial import try_out
+from fencewatch.workitems.features.foreign.try_lookups import try_out
 from fencewatch.workitems.maintenance.config_files import bad_files
 from fencewatch.workitems.maintenance.per_shard import run_in_each, served
 from fencewatch.workitems.maintenance.periodic_tasks import tasks_of
