@@ -1,5 +1,6 @@
 """A payment provider on loopback that lists refunds as Stripe does, and a work table's rows as a lookup gets them."""
 
+import re
 from dataclasses import dataclass, field
 from urllib.parse import parse_qs, urlsplit
 
@@ -7,6 +8,12 @@ from fencewatch.workitems.features.foreign.rows import Row
 
 YES, NO, DOUBT = "happened", "did_not_happen", "cannot_tell"
 HOUR, DAY = 3_600, 86_400
+NOT_FOUND = 404, {}
+
+
+def is_made_up(request):
+    """Return whether a request is about a trial's made-up job, if the real ids end in a short number."""
+    return bool(re.search(r"2\d{9}", request))
 
 
 class Provider:

@@ -172,6 +172,7 @@ def act_with_the_file(team: Team, ada: Person, ben: Person) -> None:
     assert late.wake() == "lost after the call"
 
     frozen.kill()  # as the guide says: if it woke up, it would pay
+    team.let_pass(paid, "1 hour")  # the lookup must find a success from before the job
     team.let_pass(unpaid, "6 minutes")
     ada.find(unpaid)
     shows(ada.choose("Reconcile").locator("#known"), "It did not happen")

@@ -14,6 +14,7 @@ HEAD = "[job_types.refund.reconcile]\n"
 URL = HEAD + 'url = "${SYSTEM}/{tenant_id}/refunds/{operation_id}"\n'
 SQL = HEAD + 'database = "${SHOP_DATABASE_URL}"\n'
 WHERE = "WHERE tenant = :tenant_id AND id = :operation_id"
+FINAL = 'did_not_happen = ["failed"]\n'
 TRUSTS = 'not_found = "did not happen"\n'
 WHOLE = 'paging = "none"\n'
 MATCH = 'match.key = "{operation_id}"\n'
@@ -39,11 +40,13 @@ def ask(read):
     [
         ("", 200, PAID, YES),
         ("", 200, {"refund": PAID}, YES),
-        ("", 200, FAILED, NO),
-        ("", 200, {"status": "failed"}, DOUBT),
-        ('status_field = "status"', 200, {"status": "failed"}, NO),
-        ('status_field = "status"', 200, {"status": "failed", "error": "no database"}, DOUBT),
-        ('status_field = "status"', 200, {**FAILED, "error": "declined"}, NO),
+        *((TRUSTS, 200, {**OURS, "status": word}, DOUBT) for word in ("failed", "declined", "rejected")),
+        (FINAL, 200, FAILED, NO),
+        (FINAL, 200, PAID, YES),
+        (FINAL, 200, {"status": "failed"}, DOUBT),
+        (FINAL + 'status_field = "status"', 200, {"status": "failed"}, NO),
+        (FINAL + 'status_field = "status"', 200, {"status": "failed", "error": "no database"}, DOUBT),
+        (FINAL + 'status_field = "status"', 200, {**FAILED, "error": "declined"}, NO),
         ('status_field = "status"', 200, {"status": "ok", "data": None}, DOUBT),
         ('status_field = "status"\nhappened = ["ok"]', 200, {"status": "ok"}, YES),
         (TRUSTS, 200, {**OURS, "status": "pending"}, DOUBT),
@@ -87,7 +90,7 @@ def ask(read):
         (TRUSTS + WHOLE + 'list_field = "data"', 200, {"data": [], "status": "pending"}, DOUBT),
         (TRUSTS + WHOLE + 'list_field = "data"', 200, {"data": [], "id": 7, "status": "failed"}, DOUBT),
         (TRUSTS + WHOLE + 'list_field = "data"', 200, PAID, DOUBT),
-        (MATCH + WHOLE + 'list_field = "data"', 200, {"status": "ok", "data": [FAILED]}, NO),
+        (FINAL + MATCH + WHOLE + 'list_field = "data"', 200, {"status": "ok", "data": [FAILED]}, NO),
         (MATCH + WHOLE + 'list_field = "data"', 200, {"status": "ok", "data": [PAID]}, YES),
         (TRUSTS + WHOLE + 'list_field = "data"', 200, {"status": "ok", "data": []}, NO),
         (MATCH, 200, {"data": [{**FAILED, "key": "op-10"}, PAID]}, YES),
@@ -159,12 +162,13 @@ def refunds(shop):
     ("columns", "more", "statuses", "verdict"),
     [
         ("*", "", ["paid"], YES),
-        ("*", "", ["failed"], NO),
-        ("status AS stage", "", ["failed"], NO),
+        ("*", TRUSTS, ["failed"], DOUBT),
+        ("*", FINAL, ["failed"], NO),
+        ("status AS stage", FINAL, ["failed"], NO),
         ("status AS stage, cents", 'status_field = "stage"', ["paid"], YES),
         ("*", TRUSTS, ["pending"], DOUBT),
         ("*", TRUSTS, [None], DOUBT),
-        ("*", TRUSTS, ["failed", "paid"], YES),
+        ("*", FINAL, ["failed", "paid"], YES),
         ("id", 'without_status = "happened"', [None], YES),
         ("count(*)", TRUSTS + 'without_status = "happened"', [], DOUBT),
         ("max(status)", TRUSTS + 'without_status = "happened"', [], DOUBT),

@@ -6,9 +6,9 @@ from urllib.parse import parse_qs, urlsplit
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.factories.lookups import DAY, DOUBT, NO, YES, Table, row
+from tests.factories.lookups import DAY, DOUBT, NO, YES, Table, is_made_up, row
 
-HEAD = 'unique_across_tenants = true\nnot_found = "did not happen"\n'
+HEAD = 'unique_across_tenants = true\nnot_found = "did not happen"\ndid_not_happen = ["failed"]\n'
 # Names to which some rule might give a meaning.
 JOB_TYPES = st.sampled_from(["refund", "refunds.issue", "reimburse", "charge", "send_mail"])
 COLUMNS = st.sampled_from(["id", "ref", "charge_id", "account_id", "idempotency_key", "email", "created_at", "shop"])
@@ -22,11 +22,11 @@ PLAIN_NAMES = {"job": "job", "columns": ["first", "second"], "field": "field"}
 # In these lookups, KEY is a column that names the operation, and OTHER a further one.
 LOOKUPS = [
     'url = "${SYSTEM}/list?q={KEY}"\nmatch."FIELD" = "{KEY}"',
-    'url = "${SYSTEM}/list?q={KEY}"\nmatch."FIELD" = "{KEY}"\nsame_for_all_attempts = ["KEY"]',
+    'url = "${SYSTEM}/list?q={KEY}"\nmatch."FIELD" = "{KEY}"\nsame_for_all_attempts = ["KEY"]\nunique = ["KEY"]',
     'url = "${SYSTEM}/{OTHER}/list?q={operation_id}"\nmatch."FIELD" = "{operation_id}"',
-    'url = "${SYSTEM}/{OTHER}/list?q={KEY}"\nmatch."FIELD" = "{KEY}"\nsame_for_all_attempts = ["KEY", "OTHER"]',
+    'url = "${SYSTEM}/{OTHER}/list?q={KEY}"\nmatch."FIELD" = "{KEY}"\nsame_for_all_attempts = ["KEY", "OTHER"]\nunique = ["KEY"]',
     'url = "${SYSTEM}/refunds/{KEY}"',
-    'url = "${SYSTEM}/refunds/{KEY}"\nmatch = "url"',
+    'url = "${SYSTEM}/refunds/{KEY}"\nmatch = "url"\nunique = ["KEY"]',
     'url = "${SYSTEM}/refunds/{KEY}"\nmatch."FIELD" = "{KEY}"',
     'url = "${SYSTEM}/{OTHER}/refunds/{operation_id}"',
     'url = "${SYSTEM}/charges/{operation_id}"',
@@ -51,7 +51,7 @@ def answer_with(names, case, system, read):
         for step in reversed(names["field"].split(".")):
             mark = {step: mark}
         mark = mark if "FIELD" in case["lookup"] else {}
-        statuses = ["succeeded"] if asked == "op-0" else case["statuses"]
+        statuses = ["succeeded"] if asked == "op-0" else [] if is_made_up(path) else case["statuses"]
         kind = "charge" if "/charges/" in path else "refund"
         records = [{"id": f"re_{place}", "object": kind, "status": one, **mark} for place, one in enumerate(statuses)]
         if "/list" in path:

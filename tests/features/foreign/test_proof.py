@@ -1,20 +1,23 @@
 """A record must be the operation's own, and "did not happen" needs proof that the lookup would have found it."""
 
-from dataclasses import replace
-
 import pytest
 
-from tests.factories.lookups import DAY, DOUBT, HOUR, NO, YES, Provider, Table, row
+from tests.factories.lookups import DAY, DOUBT, HOUR, NO, NOT_FOUND, YES, Provider, Table, is_made_up, row
 
-HEAD = '[job_types.refund.reconcile]\nunique_across_tenants = true\nnot_found = "did not happen"\n'
+HEAD = """[job_types.refund.reconcile]
+unique_across_tenants = true
+not_found = "did not happen"
+did_not_happen = ["failed"]
+"""
 ONE = HEAD + 'url = "${SYSTEM}/refunds/{operation_id}"\n'
 LIST = HEAD + 'url = "${SYSTEM}/refunds?charge={operation_id}"\n'
 MATCHED = LIST + 'match.metadata.operation_id = "{operation_id}"\n'
-BY_KEY = ONE.replace("{operation_id}", "{key}") + 'match = "url"\n'
+BY_KEY = ONE.replace("{operation_id}", "{key}") + 'match = "url"\nunique = ["key"]\n'
 EVERY_ATTEMPT = 'same_for_all_attempts = ["key"]\n'
 SQL = HEAD + 'database = "${SHOP_DATABASE_URL}"\n'
 OLDER, NEWER = row("op-0", age=100 * DAY), row("op-0", age=1)
 PAID = {"id": "re_0", "status": "succeeded", "metadata": {"operation_id": "op-0"}}
+OTHER = {"id": "re_9", "status": "succeeded", "metadata": {"operation_id": "op-9"}}
 FAILED = {"id": "re_1", "status": "failed", "metadata": {"operation_id": "op-1"}}
 
 
@@ -30,7 +33,7 @@ def provider(system):
 
 
 def replies(system, own, known=(200, PAID)):
-    system.answer_to = lambda path, _: known if "op-0" in path else own
+    system.answer_to = lambda path, _: NOT_FOUND if is_made_up(path) else known if "op-0" in path else own
 
 
 @pytest.mark.parametrize(
@@ -54,19 +57,25 @@ def test_a_refund_of_the_same_charge_is_ours_only_by_its_match(ask, provider, te
 
 @pytest.mark.parametrize("field", ["invoice_id", "refund.notes.order_id"])
 def test_a_match_may_name_a_field_that_callers_fill(ask, system, field):
-    system.answers(200, [PAID | {"invoice_id": "op-1", "refund": {"notes": {"order_id": "op-1"}}}])
-    assert ask(LIST + f'match.{field} = "{{operation_id}}"').verdict == YES
+    system.answers(
+        200, [PAID | {"invoice_id": one, "refund": {"notes": {"order_id": one}}} for one in ("op-0", "op-1")]
+    )
+    assert ask(LIST + f'match.{field} = "{{operation_id}}"', OLDER).verdict == YES
 
 
-def test_an_empty_list_needs_no_match(ask, provider):
-    assert ask(LIST, OLDER).verdict == NO
+def test_an_empty_list_proves_nothing_without_the_match_that_finds_a_success(ask, provider):
+    answers = [ask(text, OLDER) for text in (LIST, MATCHED)]
+    assert ([one.verdict for one in answers], "match = {" in answers[0].evidence["advice"]) == ([DOUBT, NO], True)
 
 
 @pytest.mark.parametrize("match", ["", 'match.order = "{operation_id}"'])
 def test_an_amount_that_equals_the_id_is_not_the_id(ask, system, match):
-    system.answers(200, [{"id": "po_1", "order": 7, "amount": 2500, "status": "paid"}])
+    system.answers(200, [{"id": f"po_{one}", "order": one, "amount": 2500, "status": "paid"} for one in (6, 7)])
     text = HEAD + 'url = "${SYSTEM}/payouts?order={operation_id}"\n' + match
-    assert [ask(text, of=row(one)).verdict for one in ("2500", "7")] == [DOUBT, YES if match else DOUBT]
+    assert [ask(text, row("6", age=1), of=row(one)).verdict for one in ("2500", "7")] == [
+        DOUBT,
+        YES if match else DOUBT,
+    ]
 
 
 @pytest.mark.parametrize(
@@ -81,17 +90,27 @@ def test_an_amount_that_equals_the_id_is_not_the_id(ask, system, match):
     ],
 )
 def test_an_address_names_an_operation_if_it_ends_in_its_id_or_the_file_says_so(ask, system, path, kind, verdict):
-    system.answers(200, PAID | {"object": kind})
-    text, own = HEAD + f'url = "${{SYSTEM}}/{path}"\n', row(charge_id="ch_1")
-    answer = ask(text, of=own)
+    replies(system, *[(200, PAID | {"object": kind})] * 2)
+    text, own, known = HEAD + f'url = "${{SYSTEM}}/{path}"\n', row(charge_id="ch_1"), row("op-0", charge_id="ch_0")
+    text += 'unique = ["charge_id"]\n' * ("operation_id" not in path)
+    answer = ask(text, known, of=own)
     assert (answer.verdict, answer.evidence.get("advice", "").endswith('match = "url"')) == (verdict, verdict == DOUBT)
-    assert ask(text + 'match = "url"', of=own).verdict == YES
+    assert ask(text + 'match = "url"', known, of=own).verdict == YES
 
 
 def test_a_column_names_an_operation_only_if_it_is_filled_and_no_other_row_shares_it(ask, system):
-    system.answers(200, PAID)
+    replies(system, (200, PAID))
     assert (ask(BY_KEY, of=row(key=None)).evidence["but"], system.paths) == ("the row has no key", [])
-    assert [ask(BY_KEY, of=row(key="k"), has_twins=one).verdict for one in (False, True)] == [YES, DOUBT]
+    known = row("op-0", key="op-0")
+    assert [ask(BY_KEY, known, of=row(key="k-1"), has_twins=one).verdict for one in (False, True)] == [YES, DOUBT]
+
+
+@pytest.mark.parametrize(("own", "verdict"), [((200, PAID), YES), (NOT_FOUND, NO)])
+def test_a_column_names_an_operation_only_if_the_file_says_that_it_is_unique(ask, system, own, verdict):
+    replies(system, own)
+    line, known = 'unique = ["key"]', row("op-0", key="op-0", age=DAY)
+    without, declared = (ask(text, known, of=row(key="k-1")) for text in (BY_KEY.replace(line, ""), BY_KEY))
+    assert (without.verdict, line in without.evidence["advice"], declared.verdict) == (DOUBT, True, verdict)
 
 
 @pytest.mark.parametrize("own", [(200, FAILED), (404, {})])
@@ -124,16 +143,30 @@ def test_a_column_beside_the_operation_id_has_the_role_that_the_file_declares(
     assert (unpaid.verdict, paid.evidence.get("effects_found")) == (verdict, effects)
 
 
-@pytest.mark.parametrize(("own", "verdict"), [((404, {}), NO), ((200, FAILED), DOUBT)])
-def test_a_success_that_has_failed_since_tests_the_address_but_not_the_statuses(ask, system, own, verdict):
-    replies(system, own, (200, PAID | {"status": "failed"}))
+@pytest.mark.parametrize("own", [(404, {}), (200, FAILED)])
+@pytest.mark.parametrize(("status", "verdict"), [("succeeded", NO), ("failed", DOUBT), ("pending", DOUBT)])
+def test_a_success_tries_the_lookup_only_if_it_reads_as_one(ask, system, own, status, verdict):
+    replies(system, own, (200, PAID | {"status": status}))
     assert ask(ONE, OLDER).verdict == verdict
 
 
-def test_a_list_like_stripes_that_is_filtered_by_the_marker_needs_an_earlier_success(ask, system):
-    replies(system, *((200, {"object": "list", "data": data, "has_more": False}) for data in ([], [PAID])))
-    texts = [MATCHED.replace("charge=", name) + 'not_found_text = "has_more"' for name in ("charge=", "reference=")]
-    assert [ask(text, NEWER).verdict for text in texts] == [NO, DOUBT]
+@pytest.mark.parametrize(("successes", "verdict"), [([], DOUBT), ([NEWER], DOUBT), ([OLDER], NO)])
+@pytest.mark.parametrize(
+    ("text", "own", "known"),
+    [
+        (ONE + 'not_found_text = "missing"', (404, {"code": "missing"}), PAID),
+        (ONE, (200, FAILED), PAID),
+        (
+            MATCHED + 'not_found_text = "has_more"',
+            (200, {"object": "list", "data": [], "has_more": False}),
+            {"object": "list", "data": [PAID], "has_more": False},
+        ),
+    ],
+)
+def test_no_absence_counts_without_an_earlier_success(ask, system, text, own, known, successes, verdict):
+    replies(system, own, (200, known))
+    answer = ask(text + '\nremembers_records = "365d"', *successes)
+    assert (answer.verdict, "known_success = {" in answer.evidence.get("advice", "")) == (verdict, verdict == DOUBT)
 
 
 @pytest.mark.parametrize(
@@ -152,10 +185,11 @@ def test_the_successes_next_to_an_item_must_both_be_found(ask, provider, found, 
     assert (answer.verdict, but in answer.evidence.get("but", "")) == (verdict, True)
 
 
-def test_a_success_that_is_pending_tests_the_lookup_and_a_forgotten_one_is_not_tried(ask, provider):
-    provider.refund("after", status="pending")
-    text = MATCHED + 'not_found_text = "has_more"\nremembers_records = "30d"'
-    assert ask(text, row("forgotten", age=31 * DAY), row("after", age=1)).verdict == NO
+def test_a_pending_neighbour_counts_as_found_and_a_forgotten_success_is_not_tried(ask, provider):
+    provider.refund("before", status="pending")
+    text, before = MATCHED + 'remembers_records = "30d"', row("before", age=2 * HOUR)
+    assert ask(text, before, row("op-0", age=DAY), row("forgotten", age=31 * DAY)).verdict == NO
+    assert ask(text, before, row("op-0", age=31 * DAY)).verdict == DOUBT
 
 
 @pytest.mark.parametrize(
@@ -185,12 +219,6 @@ def test_a_known_success_of_another_tenant_tests_nothing(ask, system):
     assert [ask(text, of=row(tenant_id=one)).verdict for one in ("north", "south")] == [NO, DOUBT]
 
 
-def test_the_declared_text_does_not_stand_in_for_successes_that_the_queue_deletes(ask, system):
-    system.answers(404, {"code": "missing"})
-    rows = [replace(row(), has_kept_successes=one) for one in (True, False)]
-    assert [ask(ONE + 'not_found_text = "missing"', of=one).verdict for one in rows] == [NO, DOUBT]
-
-
 @pytest.mark.parametrize(
     ("text", "body", "known", "verdict"),
     [
@@ -199,22 +227,22 @@ def test_the_declared_text_does_not_stand_in_for_successes_that_the_queue_delete
         (ONE, {}, (503, {}), DOUBT),
         (ONE, {}, None, DOUBT),
         (ONE, b"404 page not found\n", (200, PAID), DOUBT),
-        (ONE + 'not_found_text = "not found"', b"404 page not found\n", None, DOUBT),
-        (ONE + 'not_found_text = "missing"', {"code": "missing"}, None, NO),
+        (ONE + 'not_found_text = "not found"', b"404 page not found\n", (200, PAID), DOUBT),
+        (ONE + 'not_found_text = "missing"', {"code": "missing"}, (200, PAID), NO),
         (ONE + 'not_found_text = "missing"', {"code": "missing"}, (404, {"code": "missing"}), DOUBT),
-        (ONE + 'not_found_text = "missing"', {"code": "missing", "why": "it exists in live mode"}, None, DOUBT),
+        (ONE + 'not_found_text = "missing"', {"code": "missing", "why": "it exists in live mode"}, (200, PAID), DOUBT),
         (MATCHED + 'not_found_text = "missing"', {"code": "missing"}, (200, [PAID]), DOUBT),
         (MATCHED + 'not_found_text = "missing"', {"code": "missing"}, None, DOUBT),
     ],
 )
-def test_a_404_needs_a_success_that_is_found_or_else_its_declared_text(ask, system, text, body, known, verdict):
+def test_a_404_needs_a_success_that_is_found(ask, system, text, body, known, verdict):
     replies(system, (404, body), known)
-    assert ask(text, *[NEWER] * bool(known)).verdict == verdict
+    assert ask(text, *[OLDER] * bool(known)).verdict == verdict
 
 
 def test_an_outage_that_ends_before_the_test_proves_nothing(ask, system):
-    system.answer_to = lambda *_: (404, {}) if len(system.paths) == 1 else (200, PAID)
-    assert ask(ONE, NEWER).verdict == YES
+    system.answer_to = lambda path, _: NOT_FOUND if len(system.paths) == 1 or is_made_up(path) else (200, PAID)
+    assert ask(ONE, OLDER).verdict == YES
 
 
 @pytest.mark.parametrize(
@@ -303,7 +331,8 @@ def test_a_status_in_a_list_of_parts_counts_only_if_all_agree(ask, system, step,
         return 200, {"refund": record | {"status": None, "transactions": [{"status": one} for one in statuses]}}
 
     replies(system, refund(FAILED, parts), refund(PAID, ["success"]))
-    assert ask(MATCHED + f'status_field = "refund.transactions.{step}.status"', OLDER).verdict == verdict
+    text = MATCHED.replace('"failed"', '"failure"')
+    assert ask(text + f'status_field = "refund.transactions.{step}.status"', OLDER).verdict == verdict
 
 
 @pytest.mark.parametrize(("step", "verdict"), [("*", YES), ("1", YES), ("0", DOUBT)])
@@ -333,8 +362,8 @@ def test_records_with_one_value_at_effect_field_are_one_effect(ask, system, line
         PAID | {"id": f"event-{place}", "recipient": f"{place % 2}@example.com", "message": {"id": message}}
         for place, message in enumerate(messages)
     ]
-    system.answers(200, {"items": events, "has_more": False})
-    answer = ask(MATCHED + line, of=row("op-0"))
+    system.answers(200, {"items": [*events, OTHER], "has_more": False})
+    answer = ask(MATCHED + line, row("op-9"), of=row("op-0"))
     assert (answer.verdict, answer.evidence.get("effects_found")) == (verdict, effects)
 
 
@@ -342,10 +371,9 @@ def test_records_with_one_value_at_effect_field_are_one_effect(ask, system, line
     ("remembers", "age", "success", "verdict"),
     [
         ("45d", 46 * DAY, OLDER, DOUBT),
-        ("45d", 44 * DAY, NEWER, NO),
+        ("45d", 44 * DAY, row("op-0", age=44.5 * DAY), NO),
         ("", 46 * DAY, NEWER, DOUBT),
         ("", 46 * DAY, OLDER, NO),
-        ("", HOUR, NEWER, NO),
     ],
 )
 def test_a_target_that_may_have_forgotten_proves_nothing(ask, provider, remembers, age, success, verdict):
@@ -385,14 +413,14 @@ def test_two_records_are_no_double_if_every_success_has_two(ask, provider):
 @pytest.mark.parametrize(
     "body",
     [
-        {"count": 1, "_embedded": {"refunds": [PAID]}, "_links": {}},
-        {"payments": [PAID], "meta": {"limit": 50}},
-        {"status": "success", "data": [PAID]},
+        {"count": 2, "_embedded": {"refunds": [PAID, OTHER]}, "_links": {}},
+        {"payments": [PAID, OTHER], "meta": {"limit": 50}},
+        {"status": "success", "data": [PAID, OTHER]},
     ],
 )
 def test_the_only_list_in_a_reply_needs_no_list_field(ask, system, body):
     system.answers(200, body)
-    assert ask(MATCHED, of=row("op-0")).verdict == YES
+    assert ask(MATCHED, row("op-9"), of=row("op-0")).verdict == YES
 
 
 @pytest.mark.parametrize(("kind", "verdict"), [("TABLE", NO), ("MATERIALIZED VIEW", DOUBT), ("UNLOGGED TABLE", DOUBT)])
@@ -403,7 +431,7 @@ def test_a_copy_behind_a_view_proves_nothing(ask, shop, kind, verdict):
 
 @pytest.mark.parametrize(("end", "effects"), [("", 1), ("LIMIT 1", None)])
 def test_a_query_counts_only_if_it_would_show_a_second_row(ask, shop, end, effects):
-    answer = ask(SQL + f"query = \"SELECT 'paid' WHERE :operation_id = 'op-1' {end}\"")
+    answer = ask(SQL + f"query = \"SELECT 'paid' WHERE :operation_id IN ('op-0', 'op-1') {end}\"", OLDER)
     assert (answer.verdict, answer.evidence.get("effects_found")) == (YES, effects)
 
 
@@ -416,9 +444,9 @@ def test_the_first_row_of_a_query_does_not_speak_for_a_second(ask, shop, end, ve
 
 @pytest.mark.parametrize(("line", "verdict", "effects"), [("", DOUBT, None), (EVERY_ATTEMPT, NO, 1)])
 def test_a_query_by_an_undeclared_column_sees_one_attempt(ask, shop, line, verdict, effects):
-    shop.execute("CREATE TABLE payout (id, status) AS VALUES ('p1', 'failed'), ('p2', 'paid')")
-    text = SQL + f'{line}match = "query"\nquery = "SELECT status FROM payout WHERE id = :key"'
-    failed, paid = (ask(text, of=row(key=key, attempts=2)) for key in ("p1", "p2"))
+    shop.execute("CREATE TABLE payout (id, status) AS VALUES ('p0', 'paid'), ('p1', 'failed'), ('p2', 'paid')")
+    text = SQL + f'{line}match = "query"\nunique = ["key"]\nquery = "SELECT status FROM payout WHERE id = :key"'
+    failed, paid = (ask(text, row(key="p0", age=DAY), of=row(key=key, attempts=2)) for key in ("p1", "p2"))
     assert (failed.verdict, paid.verdict, paid.evidence.get("effects_found")) == (verdict, YES, effects)
 
 
@@ -448,12 +476,12 @@ def test_one_effect_is_not_counted_beside_a_record_that_may_be_a_second(ask, pro
 @pytest.mark.parametrize(
     ("body", "known", "verdict"),
     [
-        ({"status": "completed", "results": []}, [], DOUBT),
-        ({"status": "completed", "id": "re_1", "fees": []}, [], YES),
+        ({"status": "completed", "results": []}, [OLDER], DOUBT),
+        ({"status": "completed", "id": "re_1", "fees": []}, [OLDER], YES),
         ({"status": "failed", "message": "Invalid API key"}, [], DOUBT),
         ({"status": "failed", "id": "search_1", "hits": []}, [OLDER], DOUBT),
         ({"status": "failed"}, [OLDER], NO),
-        (FAILED, [], NO),
+        (FAILED, [OLDER], NO),
     ],
 )
 def test_the_status_of_a_request_is_no_verdict_even_in_the_named_field(ask, system, body, known, verdict):

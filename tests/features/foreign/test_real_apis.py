@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.factories.lookups import DAY, DOUBT, NO, YES, Table, row
+from tests.factories.lookups import DAY, DOUBT, NO, NOT_FOUND, YES, Table, is_made_up, row
 
 HEAD = '[job_types.pay.reconcile]\nunique_across_tenants = true\nnot_found = "did not happen"\n'
 OWN = row("op-1", payment_id="pay_op-1", customer_id="buyer_op-1", bank_id="bank")
@@ -209,8 +209,10 @@ CASES = {
 def ask(read, system, monkeypatch):
     monkeypatch.setenv("API_KEY", "secret")
 
-    def ask(text, own, known=None, token=TOKEN):
+    def ask(text, own, known=None, token=TOKEN, unknown=NOT_FOUND):
         def answer(path, body):
+            if is_made_up(path):
+                return unknown
             return token if path == "/token" else known if "op-0" in path + body.decode() else own
 
         system.answer_to = answer
@@ -222,7 +224,8 @@ def ask(read, system, monkeypatch):
 @pytest.mark.parametrize("case", CASES)
 def test_a_reply_gives_no_false_verdict(ask, case):
     text, reply, *verdicts = CASES[case]
-    answer = ask(text, reply, SUCCESSES[case.split()[0]])
+    api = case.split()[0]
+    answer = ask(text, reply, SUCCESSES[api], unknown=CASES[f"{api} not found"][1])
     assert answer.verdict in verdicts, answer.evidence
 
 
@@ -235,11 +238,11 @@ def test_the_key_of_a_wrong_account_finds_nothing_and_proves_nothing(ask, api):
 def test_the_two_legs_of_a_dwolla_payment_are_not_two_effects(ask):
     answer = ask(DWOLLA, dwolla("processed", "processed"))
     assert (answer.verdict, answer.evidence.get("effects_found")) == (DOUBT, None)
-    assert ask(LAST_LEG, dwolla("processed", "processed")).evidence["effects_found"] == 1
+    assert ask(LAST_LEG, dwolla("processed", "processed"), SUCCESSES["dwolla"]).evidence["effects_found"] == 1
 
 
 def test_dwolla_gets_the_client_credentials_and_then_its_token(ask, system):
-    ask(DWOLLA, dwolla("processed"))
+    ask(DWOLLA, dwolla("pending"))
     assert system.paths == ["/token", "/accounts/north/transfers?correlationId=op-1"]
     assert system.bodies[0] == b"grant_type=client_credentials"
     assert system.headers[0]["Content-Type"] == "application/x-www-form-urlencoded"
@@ -253,7 +256,7 @@ def test_a_token_that_dwolla_refuses_proves_nothing(ask, status):
 
 
 def test_square_gets_its_nested_query(ask, system):
-    ask(SQUARE, square("COMPLETED"))
+    ask(SQUARE, square("OPEN"))
     query = {"filter": {"customer_filter": {"customer_ids": ["buyer_op-1"]}}}
     assert json.loads(system.bodies[0]) == {"location_ids": ["north"], "return_entries": False, "query": query}
     assert system.headers[0]["Content-Type"] == "application/json"

@@ -7,7 +7,7 @@ from urllib.parse import parse_qs
 import pytest
 
 from fencewatch.workitems.features.foreign.toml_file import BadFile
-from tests.factories.lookups import DOUBT, YES, Table, row
+from tests.factories.lookups import DOUBT, YES, row
 
 HEAD = "[job_types.refund.reconcile]\nunique_across_tenants = true\n"
 GET = HEAD + 'url = "${SYSTEM}/refunds/{operation_id}"\n'
@@ -25,7 +25,7 @@ def asker(read, system, monkeypatch):
 
     def asker(text):
         look_up = read(text)[0].look_up
-        return lambda *ids: look_up.ask(row(*ids), Table())
+        return lambda *ids: look_up.find(row(*ids).values).answer
 
     return asker
 

@@ -21,26 +21,42 @@ from fencewatch.workitems.jobs.registration.job_type_table import difference
 from tests.factories.actions import act, age_items, seen
 from tests.factories.items import add_job_type, guard_off, row
 from tests.factories.late_outcomes import doubles
+from tests.factories.lookups import NOT_FOUND, is_made_up
 from tests.factories.people import add_person, signed_in
 from tests.factories.plain_worker import CLAIM, COMPLETE, claimed_by, quarantined_by, swept
 from tests.factories.second_person import request_verb
 from tests.fixtures.processes import wait_until
 
 BODY = b'{"cents": 5}'
+KNOWN = 'known_success = { tenant_id = "tenant-north", operation_id = "op-0", at = 2020-03-01 }'
 FILE = """
 [job_types.refund.reconcile]
 url = "${SYSTEM}/{tenant_id}/{operation_id}"
 not_found = "did not happen"
 not_found_text = "{}"
+KNOWN
 [job_types.refund.payloads]
 url = "${SYSTEM}/files/{payload_ref}"
-"""
+""".replace("KNOWN", KNOWN)
 SLOW = """
 [job_types.slow]
 operation_prefix = "slow-"
 reconcile.url = "${OTHER_SYSTEM}/{tenant_id}/{operation_id}"
 """
 PAGE = (Path(__file__).parents[3] / "docs/migrate/job-types-file.md").read_text()
+
+
+@pytest.fixture
+def system(system):
+    """It passes a trial on the known success `op-0`. What a test sets with `answers` is its reply to all else."""
+
+    def answer(path, _):
+        if path.endswith("op-0"):
+            return 200, {"id": "re_0", "job": "op-0", "status": "paid"}
+        return NOT_FOUND if is_made_up(path) else system.reply
+
+    system.answer_to = answer
+    return system
 
 
 @pytest.fixture
@@ -190,14 +206,15 @@ def test_a_lookup_by_a_column_is_tested_on_a_success_of_its_job_type_and_tenant(
     keeper, system, other_system, foreign, superuser, tenants, success, verdict
 ):
     foreign.execute(COMPLETE, claimed_by(foreign, tenants[success.startswith("of")], f"{success}."))
+    age_items(superuser, seconds=86_400)
     swept(foreign, superuser, tenants[0])
     with guard_off(superuser):  # with op-1, both rows have one key
         superuser.execute("UPDATE work_item SET payload_ref = json_build_object('key', rtrim(operation_id, '.'))")
     system.answer_to = lambda path, _: (
-        (404, b"") if path.endswith("op-1") and success != "op-1" else (200, {"status": "paid"})
+        (404, b"") if is_made_up(path) or (path.endswith("op-1") and success != "op-1") else (200, {"status": "paid"})
     )
     text = FILE.replace("{operation_id}", "{payload_ref.key}").partition("not_found_text")[0]
-    text += 'match = "url"\nsame_for_all_attempts = ["payload_ref.key"]\n'
+    text += 'match = "url"\nunique = ["payload_ref.key"]\nsame_for_all_attempts = ["payload_ref.key"]\n'
     until(keeper(text + SLOW), lambda: verdicts(superuser))
     assert (verdicts(superuser), system.paths[0].endswith("/op-1")) == ([verdict], True)
 
@@ -210,7 +227,8 @@ def test_an_approval_keeps_its_payload_check_through_the_last_lookup(
     digest = quarantined_by(foreign, tenant)
     pia, pit = (add_person(name, tenant, role="approver") for name in ("pia", "pit"))
     with_hash(superuser, hashlib.sha256(BODY).digest())
-    system.answer_to = lambda path, _: (200, BODY) if "files" in path else system.reply
+    usual = system.answer_to
+    system.answer_to = lambda path, body: (200, BODY) if "files" in path else usual(path, body)
     running = keeper(FILE)
     if is_rejected:
         assert act(pia, "reject", digest, seen(tenant)).state_now == "unknown"
@@ -267,6 +285,9 @@ def test_the_examples_of_the_page_run(keeper, system, shop, foreign, superuser, 
     monkeypatch.setenv("PAY_TOKEN", "hunter-two")
     shop.execute("CREATE TABLE refund_request AS SELECT %s tenant, 'r' reference, %s body", [tenant, BODY.decode()])
     shop.execute("CREATE TABLE booking AS SELECT %s AS tenant, 'seat-1' AS id, 'booked' AS stage", [tenant])
+    shop.execute("INSERT INTO booking VALUES (%s, 'seat-op-0', 'booked')", [tenant])
+    for operation in ("refund-op-0", "seat-op-0"):
+        foreign.execute(COMPLETE, claimed_by(foreign, tenant, operation))
     for operation in ("refund-1", "seat-1"):
         swept(foreign, superuser, tenant, operation)
     for operation in ("refund-2", "seat-2"):
@@ -299,7 +320,7 @@ def test_check_only_reads_the_file(file, system):
         f"{file} is valid.",
     ]
     file.write_text(FILE + "hash = 5")
-    with pytest.raises(CommandError, match="line 8: hash must be"):
+    with pytest.raises(CommandError, match="line 9: hash must be"):
         call_command("keeper", "--job-types", str(file), "--check")
 
 

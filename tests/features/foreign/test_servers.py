@@ -99,8 +99,8 @@ def test_each_database_gets_the_job_types_and_has_its_rows_looked_up(three, star
         east.execute(INSERT, key := {"tenant": "orient", "operation": "op-1", "hash": b"h", "worker": "node-1"})
         east.execute(CLAIM, key)
         east.execute("UPDATE work_item SET state = 'unknown' WHERE state = 'claimed'")
-    file.write_text(URL)
-    system.answers(200, {"status": "paid"})
+    file.write_text(URL + 'known_success = { operation_id = "op-0", at = 2020-03-01 }')
+    system.answer_to = lambda path, _: (200, {"status": "paid"}) if path in ("/op-0", "/op-1") else (404, {})
     variables = {**three.environment, "SYSTEM": system.url}
     keeper, log = start_process("-m", "fencewatch", "keeper", "--job-types", str(file), **variables)
     found = "SELECT FROM work_item WHERE state = 'succeeded' AND job_type = 'refund'"

@@ -1,9 +1,14 @@
-"""`keeper --check` warns of suspicious lookups, and with --try-lookups suggests missing TOML lines from real replies."""
+"""A lookup's trial, in the keeper and in `keeper --check --try-lookups`, and that command's warnings and suggestions."""
+
+import re
 
 import pytest
 
-from fencewatch.workitems.features.foreign.trial import try_out
-from tests.factories.lookups import DAY, NO, YES, Table, row
+from fencewatch.workitems.features.foreign import lookup
+from fencewatch.workitems.features.foreign.made_up import unlike
+from fencewatch.workitems.features.foreign.replies import PAUSE
+from fencewatch.workitems.features.foreign.try_lookups import try_out
+from tests.factories.lookups import DAY, DOUBT, NO, NOT_FOUND, YES, Table, is_made_up, row
 
 HEAD = '[job_types.refund.reconcile]\nunique_across_tenants = true\nnot_found = "did not happen"\n'
 SUCCESSES = Table([row(f"op-{n}", age=n * DAY, key=f"op-{n}", account_id="ours") for n in (2, 3)])
@@ -47,7 +52,7 @@ def try_it(read, system):
                 "meta": {"cursor": "", "next_cursor": None},
             },
             {'list_field = "data"', 'match = { "metadata.job" = "{key}" }', 'same_for_all_attempts = ["key"]'}
-            | {'paging = { next = "meta.next_cursor" }', 'account = ["account_id"]'},
+            | {'paging = { next = "meta.next_cursor" }', 'account = ["account_id"]', 'unique = ["key"]'},
         ),
         (
             "events?tag={operation_id}",
@@ -109,8 +114,92 @@ def test_the_start_warns_of_a_name_that_other_operations_may_share(read, system,
 
 def test_the_start_names_each_line_that_an_older_file_lacks(read, system):
     text = HEAD + 'url = "${SYSTEM}/refunds?key={key}"\nhappened = ["paid"]\ndid_not_happen = ["failed"]\n'
-    lines = ['match = { "metadata.operation_id" = "{operation_id}" }', 'same_for_all_attempts = ["key"]']
-    lines += ["paging = { size = 100 }", 'known_success = { key = "…", at = YYYY-MM-DD }', 'remembers_records = "45d"']
-    assert [line in note for line, note in zip(lines, read(text)[0].notes, strict=True)] == [True] * 5
-    settled = "\n".join(['match.key = "{key}"', *lines[1:]]).replace("YYYY-MM-DD", "2020-03-01")
-    assert read(text + settled)[0].notes == []
+    lines = ['match = { "metadata.operation_id" = "{operation_id}" }', 'unique = ["key"]']
+    lines += ['same_for_all_attempts = ["key"]', "paging = { size = 100 }"]
+    assert [line in note for line, note in zip(lines, read(text)[0].notes, strict=True)] == [True] * 4
+    assert read(text + "\n".join(['match.key = "{key}"', *lines[1:]]))[0].notes == []
+
+
+PAID, NO_SUCH_CHARGE = (200, {"id": "re_1", "status": "paid"}), {"error": {"code": "resource_missing"}}
+
+
+@pytest.fixture
+def by_id(read, system):
+    """Returns a lookup whose target has paid op-1 to op-3, does not know op-4, and gives this reply to a made-up job."""
+
+    def by_id(unknown, line=""):
+        system.answer_to = lambda path, _: unknown if is_made_up(path) else NOT_FOUND if "op-4" in path else PAID
+        return read(HEAD + 'url = "${SYSTEM}/refunds/{operation_id}"\n' + line)[0].look_up
+
+    return by_id
+
+
+@pytest.mark.parametrize(
+    ("unknown", "line", "passes"),
+    [
+        (NOT_FOUND, "", True),
+        ((404, b"<html>"), "", True),
+        ((400, NO_SUCH_CHARGE), "", True),
+        ((400, {"error": "no such id"}), "", False),
+        ((400, {"error": "no such id"}), 'not_found_text = "}"', True),
+        ((500, {"error": "no such id"}), 'not_found_text = "}"', False),
+        ((404, b"404 page not found"), "", False),
+        ((200, {"error": "busy"}), "", False),
+        ((200, {"id": "re_1", "status": "pending"}), "", False),
+        (PAID, "", False),
+    ],
+)
+def test_the_keeper_and_the_command_judge_the_reply_to_a_made_up_job_alike(by_id, unknown, line, passes):
+    answers = [by_id(unknown, line).ask(row(one), SUCCESSES) for one in ("op-1", "op-4")]
+    assert [one.verdict for one in answers] == ([YES, NO] if passes else [DOUBT, DOUBT])
+    assert ["advice" in one.evidence for one in answers] == [not passes] * 2
+    assert try_out("refund", by_id(unknown, line), SUCCESSES, say=lambda _: None) == passes
+
+
+def test_a_pass_saves_requests_until_it_expires(by_id, system, monkeypatch):
+    def requests(operation):
+        system.paths.clear()
+        return look_up.ask(row(operation), SUCCESSES).verdict, len(system.paths)
+
+    look_up = by_id(NOT_FOUND)
+    assert [requests(one) for one in ("op-1", "op-1", "op-4")] == [(YES, 3), (YES, 1), (NO, 3)]
+    monkeypatch.setattr(lookup, "TRIAL_VALID_SECONDS", 0)
+    assert requests("op-4") == (NO, 4)
+    system.answer_to = lambda *_: PAID
+    assert requests("op-1") == (DOUBT, 3)
+
+
+def test_a_pass_in_one_account_does_not_cover_another(read, system):
+    system.answer_to = lambda path, _: NOT_FOUND if is_made_up(path) and "sandbox" not in path else PAID
+    look_up = read(HEAD + 'url = "${SYSTEM}/{tenant_id}/refunds/{operation_id}"')[0].look_up
+    verdicts = [look_up.ask(row(tenant_id=one), SUCCESSES).verdict for one in ("north", "south", "sandbox")]
+    assert verdicts == [YES, YES, DOUBT]
+
+
+def test_a_rate_limit_in_the_trial_pauses_the_lookups(by_id):
+    assert by_id((429, {}, {"Retry-After": "30"})).ask(row(), SUCCESSES).evidence[PAUSE] == 30
+
+
+def test_a_made_up_id_keeps_the_prefix_that_is_stripped(read, system):
+    system.answer_to = lambda path, _: PAID if path in ("/old", "/new") else NOT_FOUND
+    look_up = read(HEAD + 'url = "${SYSTEM}/{operation_id}"\nstrip_prefix = "v2-"')[0].look_up
+    assert (look_up.ask(row("v2-new"), Table([row("v2-old")])).verdict, len(system.paths)) == (YES, 3)
+
+
+@pytest.mark.parametrize(
+    ("value", "form"),
+    [
+        ("7", r"2\d{9}"),
+        ("1234567890123456789", r"12345678901\d{8}"),
+        ("12.50", r"12\.\d+"),
+        ("0b9e1c52-7d0a-4c1e-9f3b-5a6d7e8f9a0b", r"0b9e1c52-7d0a-4c1e-9f3b-5a6d[0-9a-f]{8}"),
+        ("01ARZ3NDEKTSV4RRFFQ69G5FAV", r"01ARZ3NDEKTSV4RRFF[0-9A-F]{8}"),
+        ("2024-02-29", r"19\d\d-02-29"),
+        ("ann@example.com", r"ann@example\.com[a-f]{8}"),
+        ("{1,2}", r"\{1,\d{10}\}"),
+        ('{"order": 7, "to": ["a"], "gift": true}', r'\{"order": 2\d{9}, "to": \["a[a-f]{8}"\], "gift": true\}'),
+    ],
+)
+def test_a_made_up_value_has_the_form_of_the_real_one(value, form):
+    assert re.fullmatch(form, made_up := unlike(value))
+    assert made_up != value

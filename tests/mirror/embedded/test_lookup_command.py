@@ -6,7 +6,7 @@ import re
 import httpx
 import pytest
 
-from tests.factories.lookups import DOUBT, NO, YES, Provider
+from tests.factories.lookups import DOUBT, NO, NOT_FOUND, YES, Provider, is_made_up
 from tests.fixtures.attach_folder import WHY, Folder, words
 from tests.fixtures.processes import WAIT_SECONDS, wait_until
 from tests.mirror.refunds import RECIPE
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.programs
 TABLE = """
 DROP TABLE work_item;
 CREATE TABLE jobs (id serial PRIMARY KEY, kind text, status text, key text, args jsonb, created_at timestamptz);
-CREATE TABLE ledger AS SELECT 7 AS id, 'ledger-1' AS key
+CREATE TABLE ledger (id, key) AS VALUES (6, 'ledger-0'), (7, 'ledger-1')
 """
 PROFILE = """
 table = "jobs"
@@ -46,6 +46,7 @@ COPIES = [PAID | {"id": f"event_{to}", "recipient": to, "mail": "m1"} for to in 
 # By job type: its lookup, the reply about its unknown row, the verdict, and a part of the item's page.
 CASES = {
     "paid": (ONE, (200, PAID), YES, "It happened"),
+    "constant": (ONE, (200, PAID), DOUBT, "also finds a made-up job"),
     "absent": (ONE, (404, {}), NO, "It did not happen"),
     "unmatched": (LIST, (200, [PAID]), DOUBT, "match = {"),
     "capture": (ONE + 'happened = ["succeeded"]', (200, PAID | {"status": "requires_capture"}), DOUBT, "not name the"),
@@ -54,7 +55,12 @@ CASES = {
     "paged": (MATCHED, (200, {"items": [], "nextPageToken": "a"}), DOUBT, "more pages"),
     "index": (MATCHED, (200, {"items": [], "object": "search_result"}), DOUBT, "search index"),
     "forgotten": (ONE + 'remembers_records = "30m"', (404, {}), DOUBT, "may have forgotten"),
-    "retried": (ONE, (200, FAILED | {"retry_if_possible": True}), DOUBT, "may try it again"),
+    "retried": (
+        ONE + 'did_not_happen = ["failed"]',
+        (200, FAILED | {"retry_if_possible": True}),
+        DOUBT,
+        "may try it again",
+    ),
     "posted": (
         OAUTH + 'url = "${OTHER_SYSTEM}/r"\nmethod = "POST"\nbody.key = "{key}"\nmatch = "url"',
         (200, PAID),
@@ -65,13 +71,16 @@ CASES = {
     "twelve": (MATCHED, (200, {"items": OTHERS}), DOUBT, "paging = { size = 100 }"),
     "short": (MATCHED + "paging.size = 13", (200, {"items": OTHERS}), NO, "It did not happen"),
     "attempts": (
-        BY_COLUMN + 'match.metadata.ref = "{key}"',
+        BY_COLUMN + 'match.metadata.ref = "{key}"\ndid_not_happen = ["failed"]',
         *((200, FAILED | {"metadata": {"ref": "KEY"}}), DOUBT, EVERY_ATTEMPT.strip()),
     ),
     "refund": (BY_COLUMN, (200, PAID), DOUBT, 'write match = "url"'),
     "reimburse": (BY_COLUMN, (200, PAID), DOUBT, 'write match = "url"'),
     "unmarked": (MATCHED + 'paging = "none"', (200, {"items": []}), DOUBT, "a known success from before this item"),
-    "parts": (MATCHED + 'status_field = "parts.0.status"', (200, {"items": [PARTS]}), DOUBT, "statuses that disagree"),
+    "parts": (
+        MATCHED + 'status_field = "parts.0.status"\ndid_not_happen = ["failed"]',
+        *((200, {"items": [PARTS]}), DOUBT, "statuses that disagree"),
+    ),
     "deleted": (
         MATCHED + 'paging = "none"\nnot_found_text = "items"',
         (200, {"items": []}),
@@ -89,7 +98,7 @@ CASES = {
         "It happened",
     ),
     "unsent": (MATCHED + 'paging = "until an empty page"', (200, {"items": [], "next": "/2"}), NO, "It did not happen"),
-    "redriven": (MATCHED, (200, {"items": [FAILED, PAID]}), YES, "It happened"),
+    "redriven": (MATCHED + 'did_not_happen = ["failed"]', (200, {"items": [FAILED, PAID]}), YES, "It happened"),
     "twin": (ONE, (200, PAID), DOUBT, "another row has the same key"),
     "ledger": (
         'database = "${SHOP}"\nquery = "SELECT id FROM ledger WHERE key = :key"\nwithout_status = "happened"\nmatch = "query"',
@@ -133,6 +142,8 @@ def test_each_reply_to_a_lookup_gets_the_verdict_that_it_proves(folder, team, sy
     def answer(path, body):
         if path == "/token":
             return 200, {"access_token": "t"}
+        if is_made_up(path + body.decode()) and "constant" not in path:
+            return (200, {"items": []}) if "records" in path else NOT_FOUND
         key, kind, number = re.search(r"(([a-z]+)-(\w+))", path + body.decode()).groups()
         success = {"items": [PAID]} if "list_field" in CASES[kind][0] else PAID | {"metadata": {"ref": "KEY"}}
         is_missed = kind == "wrongkey" or (kind, number) == ("unmarked", "0")
@@ -144,7 +155,7 @@ def test_each_reply_to_a_lookup_gets_the_verdict_that_it_proves(folder, team, sy
     add(team, "twin", "succeeded", "twin-1")
     team.run("DELETE FROM jobs WHERE key IN ('deleted-0', 'named-0')")
     team.run("INSERT INTO jobs VALUES (DEFAULT, 'unmarked', 'succeeded', 'unmarked-2', NULL, now())")
-    common = 'not_found = "did not happen"\nunique_across_tenants = true'
+    common = 'not_found = "did not happen"\nunique_across_tenants = true\nunique = ["key"]'
     sections = {kind: f"[job_types.{kind}.reconcile]\n{common}\n{case[0]}\n" for kind, case in CASES.items()}
     running = attach(folder, team, "".join(sections.values()))
     assert dict(zip(CASES, verdicts(folder, ids), strict=True)) == {kind: case[2] for kind, case in CASES.items()}
@@ -156,10 +167,10 @@ def test_each_reply_to_a_lookup_gets_the_verdict_that_it_proves(folder, team, sy
     assert re.search(r"The lookup of unmatched: .* match = \{", running.said)
 
     trial = ("keeper", "--check", "--try-lookups", "--job-types", "other.toml")
-    (folder.path / "other.toml").write_text(sections["absent"] + sections["wrongkey"] + sections["paid"])
+    (folder.path / "other.toml").write_text(sections["absent"] + sections["wrongkey"] + sections["constant"])
     said = folder.refusal(*trial)
     assert "absent concludes:\n  A succeeded row: happened (succeeded).\n  A made-up key: did not happen" in said
-    assert "not shown to work: wrongkey, paid." in said  # the lookup of `paid` also finds a made-up key
+    assert "not shown to work: wrongkey, constant." in said
     assert folder.ask("SELECT FROM double_effect") == []
     (folder.path / "other.toml").write_text(sections["unmatched"] + sections["twelve"])
     said = folder.refusal(*trial)
@@ -220,6 +231,27 @@ def test_a_late_refund_stops_a_redrive_by_page_api_command_or_batch(folder, team
         rejected: 0,
     }
     assert "Traceback" not in running.said
+
+
+@pytest.mark.every_commit
+def test_the_command_fails_a_query_that_says_paid_for_any_job_or_fails_on_a_made_up_one(folder, team):
+    charge = "CAST(:args AS jsonb) ->> 'charge'"
+    queries = {
+        "constant": f"SELECT 'paid' WHERE {charge} <> ''",
+        "failing": "SELECT 'paid' WHERE 1 / (SELECT count(*) FROM jobs WHERE id = :operation_id) = 1",
+        "right": "SELECT 'paid' FROM jobs WHERE status = 'succeeded' AND id = :operation_id",
+    }
+    for kind in queries:
+        add(team, kind, "succeeded")
+    team.run("UPDATE jobs SET args = jsonb_build_object('charge', 'ch_' || id)")
+    common = 'database = "${SHOP}"\nmatch = "query"\nunique_across_tenants = true'
+    attach(folder, team, "".join(f'[job_types.{k}.reconcile]\n{common}\nquery = "{q}"\n' for k, q in queries.items()))
+    said = folder.run("keeper", "--check", "--try-lookups", status=1, SHOP=team.url)
+    assert "not shown to work: constant, failing." in said
+    assert ("A made-up args: happened" in said, "SQLSTATE 22012), when asked about a made-up job" in said) == (
+        True,
+        True,
+    )
 
 
 def test_an_unpaid_row_with_the_id_of_a_paid_one_stays_unknown_and_its_page_says_why(folder, team, system):

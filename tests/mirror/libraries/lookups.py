@@ -23,12 +23,8 @@ def declare_lookup(on_call: OnCall, bank: Bank, job_type: str, monkeypatch: pyte
         not_found_text = "no payment"
         remembers_records = "365d"
         unique_across_tenants = true
+        known_success = {{ operation_id = "earlier", at = {datetime.now(UTC).date() - timedelta(days=30)} }}
     """
-    profile = on_call.attached.table.profile
-    if "succeed" not in profile.write or profile.removes("succeed"):  # its queue deletes each success
-        bank.payments.append("earlier")
-        text += (
-            'known_success = { operation_id = "earlier", at = ' + f"{datetime.now(UTC).date() - timedelta(days=30)} }}"
-        )
+    bank.payments.append("earlier")
     on_call.keeper = Keeper(on_call.attached, text).ask
     monkeypatch.setattr(actions, "_pause", on_call.keeper)

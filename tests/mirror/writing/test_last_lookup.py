@@ -1,6 +1,8 @@
 """On an attached table, a redrive or an approval runs a last lookup before it writes, and a recount afterwards."""
 
 import random
+from collections import Counter
+from datetime import date, timedelta
 
 import psycopg
 import pytest
@@ -15,6 +17,7 @@ from tests.mirror.queues import MAILS
 from tests.mirror.refunds import RECIPE, Keeper, add, work
 
 pytestmark = pytest.mark.system
+BY_ARGUMENT = RECIPE.replace("{operation_id}", "{args.of}") + '\nunique = ["args.of"]'
 STANDS_IN = "a person’s verdict stands in for it"
 
 
@@ -126,9 +129,10 @@ def test_a_lookup_that_answered_needs_no_stand_in(start, team):
 @pytest.mark.parametrize(("has_happened", "status"), [(False, "queued"), (True, "done")])
 def test_run_now_asks_first(team, attach, provider, monkeypatch, has_happened, status):
     retrying = "INSERT INTO mails (id, type, status, attempts, run_at) VALUES (8, 'refund', 'queued', 1, 'tomorrow')"
+    known = f'\nknown_success = {{ operation_id = "ch_0", at = {date.today() - timedelta(days=30)} }}'
     profile = MAILS.reading("""due_at = "run_at"\noperation_id = "'ch_' || id\"""") + 'run_now = "run_at = now()"'
     attached = MAILS.attached(team, attach, retrying, profile=profile)
-    monkeypatch.setattr(actions, "_pause", Keeper(attached, RECIPE.replace('operation_prefix = "ch_"', "")).ask)
+    monkeypatch.setattr(actions, "_pause", Keeper(attached, RECIPE.replace('operation_prefix = "ch_"', "") + known).ask)
     attached.let_settle()
     if has_happened:
         provider.refund("ch_8")
@@ -296,7 +300,7 @@ def test_text_that_looks_like_json_in_another_row_stops_no_lookup(start, team, p
     team.run(f"ALTER TABLE work_item ADD args text GENERATED ALWAYS AS ({value}) STORED")
     add(team, "succeeded", "mail")
     provider.refund("ch_1")
-    start(text=RECIPE.replace("{operation_id}", "{args.of}"))
+    start(text=BY_ARGUMENT)
     assert state(team) == "succeeded"
 
 
@@ -318,7 +322,7 @@ def test_a_found_effect_is_audited_even_if_the_table_refuses_the_success(start, 
 
 def test_the_effects_of_a_row_deleted_when_done_are_recounted_by_its_last_values(start, team, provider):
     team.run("ALTER TABLE work_item ADD args text GENERATED ALWAYS AS ('{\"of\": \"' || operation_id || '\"}') STORED")
-    attached, keeper = start(text=RECIPE.replace("{operation_id}", "{args.of}"))
+    attached, keeper = start(text=BY_ARGUMENT)
     attached.act("ch_1", "redrive")
     provider.refund("ch_1")
     work(team, provider)
@@ -427,7 +431,7 @@ def test_a_late_effect_stops_the_redrive_or_is_reported_as_a_double(start, team,
     points = [*range(1, 9), "requested", "answered", "written"]
     random.Random(seed).shuffle(points)
     point_of = {f"ch_{number}": point for number, point in enumerate(points, start=1)}
-    readings, arrived = dict.fromkeys([*point_of, "ch_0"], 0), set()
+    readings, arrived = Counter(), set()
 
     def arrive(operation, point):
         if point_of.get(operation) == point and operation not in arrived:

@@ -252,6 +252,7 @@ def test_a_lookup_that_finds_nothing_for_a_made_up_tenant_proves_nothing(
     monkeypatch.setenv("SHOP_URL", team.url)
     team.add("unknown", 2, tenant="main")
     team.add("succeeded", tenant="main")
+    team.run("UPDATE work_item SET updated_at = now() - interval '1 day' WHERE state = 'succeeded'")
     team.run("""CREATE UNIQUE INDEX ON work_item (operation_id);
                 CREATE TABLE sent AS SELECT unnest(ARRAY['unknown-1', 'succeeded-1']) AS id, 'main' AS shop""")
     attached = attach(columns=[f"tenant_id={column}"])

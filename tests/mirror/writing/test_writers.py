@@ -34,6 +34,7 @@ query = "SELECT EXISTS (SELECT FROM payment WHERE operation = :operation_id)"
 happened = ["true"]
 did_not_happen = ["false"]
 unique_across_tenants = true
+known_success = {{ operation_id = "earlier", at = 2020-03-01 }}
 """
 
 
@@ -44,7 +45,7 @@ def shop(team: Team, monkeypatch: pytest.MonkeyPatch) -> Team:
     monkeypatch.setattr(runner, "POLL_SECONDS", 0.01)
     team.add("unknown", 4)
     team.run("UPDATE work_item SET updated_at = updated_at - interval '1 hour'")
-    team.run("CREATE TABLE payment AS SELECT 'unknown-1' AS operation")
+    team.run("CREATE TABLE payment AS SELECT unnest(ARRAY['earlier', 'unknown-1']) AS operation")
     return team
 
 
