@@ -5,6 +5,7 @@ from datetime import timedelta
 from typing import Any
 
 from fencewatch import Api, Job, job
+from fencewatch.providers import classify
 from fencewatch.workitems.jobs.registration.job_type_table import sync
 from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.worker import reconciler
@@ -14,6 +15,10 @@ from tests.factories.jobs import make_due
 from tests.factories.payment_provider import Provider, reply
 
 DAY = timedelta(days=1)
+
+
+def failure_is_final(response):
+    return classify(response, refused={"failed", "declined"})
 
 
 def pays(work):

@@ -14,7 +14,7 @@ from fencewatch.workitems.jobs.registration.job_type_table import sync
 from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.jobs.targets.idempotent_api import http, idempotent_call
 from tests.factories.actions import act, age_items, seen
-from tests.factories.api_jobs import DAY, acts_and_answers, pays, pays_async
+from tests.factories.api_jobs import DAY, acts_and_answers, failure_is_final, pays, pays_async
 from tests.factories.items import fail_over
 from tests.factories.jobs import define_and_sync, enqueue, run_once, state_and_outcome
 from tests.factories.payment_provider import act_and_hang_up, answer, hang_up
@@ -123,19 +123,19 @@ def test_a_look_up_keeps_its_query_and_takes_only_its_own_entry_of_a_list(shop, 
 
 @both
 def test_a_refusal_that_the_look_up_finds_fails_the_item(shop, function):
-    shop.define(function, look_up=BY_KEY)
+    shop.define(function, look_up=BY_KEY, classify=failure_is_final)
     assert shop.run(hang_up, DECLINED) == ("failed_terminal", "refused_declined")
 
 
 def test_a_refusal_that_the_schedule_finds_fails_the_item_for_its_owner_to_see(shop):
-    shop.define(look_up=BY_KEY)
+    shop.define(look_up=BY_KEY, classify=failure_is_final)
     assert shop.run(hang_up, answer(404))[0] == "unknown"
     assert shop.reconcile(DECLINED) == ["did_not_happen"]
     assert (*shop.stands(), shop.row()["closed"]) == ("failed_terminal", "refused_declined", False)
 
 
 def test_a_refusal_from_before_a_failover_ends_nothing(shop):
-    shop.define(look_up=BY_KEY)
+    shop.define(look_up=BY_KEY, classify=failure_is_final)
     shop.run(hang_up, answer(404))
     assert shop.reconcile(lambda *call: (fail_over(shop.superuser), DECLINED(*call))) == [None]
     assert shop.stands()[0] == "unknown"

@@ -7,7 +7,7 @@ import pytest
 from fencewatch import job
 from fencewatch.workitems.jobs.registration.job_type_table import sync
 from fencewatch.workitems.jobs.registration.registry import isolated, job_types
-from tests.factories.api_jobs import DAY, pays, pays_async
+from tests.factories.api_jobs import DAY, failure_is_final, pays, pays_async
 from tests.factories.payment_provider import answer, hang_up
 
 PENDING, PAID, FAILED = (answer(200, {"id": "re/1", "status": status}) for status in ("pending", "succeeded", "failed"))
@@ -20,7 +20,9 @@ BY_REFERENCE = "/refunds/{reference}"
     ("last", "ends"), [(PAID, ("succeeded", "done")), (FAILED, ("failed_terminal", "refused_failed"))]
 )
 def test_it_is_asked_about_at_no_cost_until_the_provider_has_decided(shop, function, last, ends):
-    shop.define(function, look_up=BY_REFERENCE, remembers_keys=DAY, options={"max_attempts": 1})
+    shop.define(
+        function, look_up=BY_REFERENCE, remembers_keys=DAY, classify=failure_is_final, options={"max_attempts": 1}
+    )
     for says in (PENDING, PENDING, answer(404), answer(500), hang_up, answer(200, {"status": "odd"})):
         assert shop.run(says) == IS_PENDING
     assert shop.attempts() == 0

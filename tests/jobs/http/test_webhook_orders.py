@@ -23,7 +23,7 @@ from fencewatch.workitems.worker.batch_writer import BatchWriter
 from fencewatch.workitems.worker.final_write import write_late
 from fencewatch.workitems.worker.runner import run_one
 from tests.factories.actions import act_on
-from tests.factories.api_jobs import DAY
+from tests.factories.api_jobs import DAY, failure_is_final
 from tests.factories.items import guard_off, let_leases_run_out
 from tests.factories.jobs import make_due
 from tests.factories.payment_provider import answer, hang_up, reply
@@ -32,7 +32,7 @@ from tests.fixtures.processes import wait_until
 from tests.fixtures.threads import in_thread
 
 STATES = {"succeeded": "succeeded", "failed": "failed_terminal"}
-LOOK_UP = {"look_up": "/payments/{key}"}
+LOOK_UP = {"look_up": "/payments/{key}", "classify": failure_is_final}
 PAID, PENDING, FAILED = (answer(200, {"id": "re_1", "status": one}) for one in ("succeeded", "pending", "failed"))
 # The reply to the call, and the answer of the lookup. None: the provider has no lookup.
 CALLS = [

@@ -7,6 +7,7 @@ import pytest
 from fencewatch.dashboard.services import actions
 from fencewatch.dashboard.services.caller import Caller
 from tests.factories.actions import act, age_items, seen
+from tests.factories.api_jobs import failure_is_final
 from tests.factories.late_outcomes import doubles
 from tests.factories.payment_provider import answer, hang_up
 from tests.factories.people import add_person
@@ -24,7 +25,7 @@ def listed(shop, *statuses, key=None, **around):
 def redrive(shop, monkeypatch):
     """Two users redrive on a person's verdict, while the provider lists records with these statuses."""
     ada, ben = (add_person(name, shop.tenant) for name in ("ada", "ben"))
-    shop.define(look_up="/payments?of={key}")
+    shop.define(look_up="/payments?of={key}", classify=failure_is_final)
     assert shop.run(hang_up)[0] == "unknown"
     age_items(shop.superuser, seconds=3_600)
     assert shop.reconcile(listed(shop)) == ["cannot_tell"]

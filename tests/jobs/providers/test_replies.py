@@ -38,6 +38,11 @@ AS_A_CALL: dict[Means, tuple[Stand, Stand]] = {
 # For an item that is pending. An error is about the lookup, and says nothing of the operation.
 AS_A_LOOK_UP = {Means.SUCCEEDED: "succeeded", Means.REFUSED: "failed_terminal"}
 DOES_NOTHING = (Means.REFUSED, Means.RATE_LIMIT, Means.NOT_SIGNED_IN)
+# These are a success only for a call that asked for no more, which the default classifier cannot know.
+HOLDS_AND_PARTS = {
+    *("payment requires_capture", "payment Authorised", "payment authorized"),
+    *("order with authorization CREATED", "capture PARTIALLY_REFUNDED"),
+}
 NUMBER = re.compile(r"7700\d{4}0077")
 
 
@@ -130,6 +135,8 @@ class Bench:
         return [row for row in self.counterpart.provider.rows if row.is_of_call or self.counterpart.is_bare]
 
     def means(self, row: Row) -> Means:
+        if self.counterpart.is_bare and row.name in HOLDS_AND_PARTS:
+            return Means.UNJUDGED
         return (self.counterpart.is_bare and row.by_default) or row.means
 
 
@@ -186,6 +193,9 @@ def test_each_reply_of_a_look_up_gives_the_true_state_and_no_second_effect(bench
     for item in items:
         item.to_look_up, item.to_call = item.row.reply, item.to_call if has_look_up else item.row.reply
     wanted = {row.name: AS_A_LOOK_UP.get(bench.means(row)) if row.reply.status < 300 else None for row in rows}
+    # Only a failure that a preset or a recipe declares is final. GoCardless may retry a failed payment.
+    undeclared = wanted if bench.counterpart.is_bare else ["failed"] * (provider is PROVIDERS["GoCardless"])
+    wanted |= {name: "unknown" for name in undeclared if wanted[name] == "failed_terminal"}
     assert bench.run_each_once() == {name: (stand or "pending", 1) for name, stand in wanted.items()}
 
 

@@ -22,6 +22,8 @@ from fencewatch.workitems.jobs.classification.outcome import Outcome
 # HTTP statuses that mean a permanent refusal, unless the body says that the idempotency key was already used.
 REFUSALS = frozenset({400, 402, 404, 405, 406, 410, 413, 414, 415, 422})
 
+OF_RECORD = "fencewatch.of_record"  # the extension that marks the response to an `Api`'s lookup
+
 _STATUS_FIELDS = ("status", "state", "resultCode", "result", "outcome")
 # These only add caution: a reply that has one of them anywhere is no plain success.
 HEARD_OF = old_statuses.MEANINGS | statuses.MEANINGS
@@ -57,9 +59,14 @@ def classify(
 
     `final` lists the HTTP statuses that mean a permanent refusal. `succeeded`, `pending` and `refused` list further
     values of the body's status field, beyond `succeeded`, `paid`, `pending` and `failed`, and override those.
+    A failure that a lookup finds is final only if `refused` lists it, because the provider may retry it.
     """
     words = _declared(succeeded=succeeded, pending=pending, refused=refused)
-    return _classify(response, final, words, old_statuses.meaning_with_warning)
+    outcome = _classify(response, final, words, old_statuses.meaning_with_warning)
+    is_found_failure = outcome.kind == "refused" and response.is_success and response.extensions.get(OF_RECORD)
+    if is_found_failure and outcome.code not in map(str.lower, refused):
+        return Outcome.doubt(f"undeclared_failure:{outcome.code}", reference=outcome.reference, repeat=False)
+    return outcome
 
 
 def classify_quietly(

@@ -9,7 +9,7 @@ from urllib.parse import quote
 import httpx
 
 from fencewatch.workitems.errors import InDoubt
-from fencewatch.workitems.jobs.classification.classifier import resource_in
+from fencewatch.workitems.jobs.classification.classifier import OF_RECORD, resource_in
 from fencewatch.workitems.jobs.classification.json_replies import json_of, reference_in
 from fencewatch.workitems.jobs.classification.outcome import Classifier, Outcome
 from fencewatch.workitems.jobs.classification.statuses import CANCELLED
@@ -21,7 +21,7 @@ from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol.providers import known_effects, was_redriven
 from fencewatch.workitems.states import Verdict
 
-_LASTING = ("unclear_status", "parts_differ")  # a preset's table says that these statuses settle nothing
+_LASTING = ("unclear_status", "parts_differ", "undeclared_failure")  # these settle nothing, and a person must decide
 
 type Path = str | Callable[[Work], str | None]
 type Reader = Callable[[httpx.Response], Answer]
@@ -68,6 +68,7 @@ class LookUp:
             work.call.found_nothing = True
             return cannot_tell(answer="the provider has given no reference to ask by")
         if reply.is_success:
+            reply.extensions[OF_RECORD] = True
             return self._found(reply, work)
         if reply.status_code == httpx.codes.NOT_FOUND:
             return self._not_found(reply, work)

@@ -42,6 +42,10 @@ _KINDS = (
     (r"no_status", "the reply of the {system} had no status"),
     (r"unknown_status:(.+)", "the reply of the {system} had the status “{}”, which nobody has declared"),
     (r"unclear_status:(.+)", "the reply of the {system} had the status “{}”, which is neither success nor failure"),
+    (
+        r"undeclared_failure:(.+)",
+        "the {system} shows it as “{}”, which the job’s Api does not list as refused, so it may be retried",
+    ),
     (r"parts_differ", "one part of it succeeded, and another failed"),
     (r"takes_no_key", "an earlier call may have acted, and this one takes no idempotency key"),
     (r"not_transient:?(.*)", "the {system} answered with an error that a repeat would not mend ({})"),

@@ -18,9 +18,10 @@ from fencewatch.workitems.jobs.classification.statuses import CANCELLED
 MEANINGS = {
     status: meaning
     for meaning, statuses in {
-        "succeeded": "complete completed done ok processed success successful authorised authorized captured confirmed"
-        " refunded settled delivered read sent requires_capture partially_captured partially_refunded paid_out"
-        " outgoing_payment_sent",
+        "succeeded": "complete completed done ok processed success successful captured confirmed refunded settled"
+        " delivered read sent paid_out outgoing_payment_sent",
+        # A hold or a part is a success only for a call that asked for no more.
+        "unknown": "authorised authorized requires_capture partially_captured partially_refunded",
         "pending": "accepted approved created in_progress open processing queued received scheduled sending submitted"
         " in_transit requires_action requires_confirmation requires_payment_method challengeshopper identifyshopper"
         " presenttoshopper redirectshopper onhold payer_action_required saved unclaimed pending_customer_approval"

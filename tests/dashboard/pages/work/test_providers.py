@@ -20,7 +20,7 @@ from fencewatch.workitems.features.alerting.notifications.channels import Channe
 from fencewatch.workitems.features.alerting.notifications.notifier import notify
 from fencewatch.workitems.queries.common.cause_labels import went_wrong
 from fencewatch.workitems.queries.work.item import Item, read_item
-from tests.factories.api_jobs import DAY, Shop, acts_and_answers
+from tests.factories.api_jobs import DAY, Shop, acts_and_answers, failure_is_final
 from tests.factories.items import claim_one, guard_off, let_leases_run_out
 from tests.factories.jobs import make_due
 from tests.factories.payment_provider import act_and_hang_up, answer, provider
@@ -281,8 +281,15 @@ def test_a_webhook_that_overtakes_another_result_is_shown_and_notified_once(
     assert read(shop, noor).short in told[0].body
 
 
-def test_a_refusal_that_a_reconcile_finds_is_a_failure_and_not_closed(shop: Shop, client: Client) -> None:
+def test_a_failure_that_the_provider_may_retry_stays_unknown(shop: Shop, client: Client) -> None:
     shop.define(look_up=LOOK_UP)
+    pending, failed = (answer(200, {"id": "re_1", "status": status}) for status in ("pending", "failed"))
+    assert [shop.run(pending)[0], shop.run(failed)[0]] == ["queued", "unknown"]
+    assert "“failed”, which the job’s Api does not list as refused" in words(client, address(shop))
+
+
+def test_a_refusal_that_a_reconcile_finds_is_a_failure_and_not_closed(shop: Shop, client: Client) -> None:
+    shop.define(look_up=LOOK_UP, classify=failure_is_final)
     odd = answer(200, {"id": "re_1", "status": "odd"})
     assert shop.run(odd, odd) == ("unknown", "ambiguous:unknown_status:odd")
     assert "the status “odd”, which nobody has declared" in words(client, address(shop))
