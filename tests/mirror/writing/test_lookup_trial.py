@@ -28,7 +28,9 @@ job_type = "kind"
 requeue = "status = 'queued'"
 succeed = "status = 'succeeded'"
 """
-COMMON = 'not_found = "did not happen"\ndid_not_happen = ["failed"]\nunique_across_tenants = true\n'
+COMMON = (
+    'happened = ["paid"]\nnot_found = "did not happen"\ndid_not_happen = ["failed"]\nunique_across_tenants = true\n'
+)
 # Each way to name a job: its condition in SQL, which rejects a value of another form, and its placeholder in a URL.
 NAMES = {
     "id": ("id = :operation_id", "operation_id"),
