@@ -2,7 +2,7 @@
 
 import random
 from collections import Counter
-from datetime import date, timedelta
+from datetime import UTC, datetime, timedelta
 
 import psycopg
 import pytest
@@ -129,7 +129,7 @@ def test_a_lookup_that_answered_needs_no_stand_in(start, team):
 @pytest.mark.parametrize(("has_happened", "status"), [(False, "queued"), (True, "done")])
 def test_run_now_asks_first(team, attach, provider, monkeypatch, has_happened, status):
     retrying = "INSERT INTO mails (id, type, status, attempts, run_at) VALUES (8, 'refund', 'queued', 1, 'tomorrow')"
-    known = f'\nknown_success = {{ operation_id = "ch_0", at = {date.today() - timedelta(days=30)} }}'
+    known = f'\nknown_success = {{ operation_id = "ch_0", at = {datetime.now(UTC).date() - timedelta(days=30)} }}'
     profile = MAILS.reading("""due_at = "run_at"\noperation_id = "'ch_' || id\"""") + 'run_now = "run_at = now()"'
     attached = MAILS.attached(team, attach, retrying, profile=profile)
     monkeypatch.setattr(actions, "_pause", Keeper(attached, RECIPE.replace('operation_prefix = "ch_"', "") + known).ask)

@@ -1,7 +1,7 @@
 """A lookup proves nothing about a row whose id another row has or had: the record may be that other row's."""
 
 import re
-from datetime import date
+from datetime import UTC, datetime
 
 import pytest
 
@@ -139,7 +139,8 @@ def by_charge(attach, recipe=RECIPE):
     """A keeper whose lookup names the row 2 by a column that is not its operation id."""
     recipe = recipe.replace("{operation_id}", "{charge}").replace('operation_prefix = "ch_"', 'operation_prefix = "2"')
     recipe += (
-        '\nunique = ["charge"]\nknown_success = { charge = "ch_0", tenant_id = "acme", at = ' + f"{date.today()} }}"
+        '\nunique = ["charge"]\nknown_success = { charge = "ch_0", tenant_id = "acme", at = '
+        + f"{datetime.now(UTC).date()} }}"
     )
     return Keeper(attach(profile=PROFILE.replace('operation_id = "charge"', "")), recipe), recipe
 
