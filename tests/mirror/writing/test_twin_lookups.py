@@ -138,10 +138,8 @@ def test_a_slow_search_for_rows_with_the_same_id_asks_for_an_index(team, attach,
 def by_charge(attach, recipe=RECIPE):
     """A keeper whose lookup names the row 2 by a column that is not its operation id."""
     recipe = recipe.replace("{operation_id}", "{charge}").replace('operation_prefix = "ch_"', 'operation_prefix = "2"')
-    recipe += (
-        '\nunique = ["charge"]\nknown_success = { charge = "ch_0", tenant_id = "acme", at = '
-        + f"{datetime.now(UTC).date()} }}"
-    )
+    known = f'known_success = {{ charge = "ch_0", tenant_id = "acme", at = {datetime.now(UTC).date()} }}'
+    recipe += f'\nunique = ["charge"]\n{known}'
     return Keeper(attach(profile=PROFILE.replace('operation_id = "charge"', "")), recipe), recipe
 
 

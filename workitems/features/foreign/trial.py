@@ -5,20 +5,31 @@ The keeper and `fencewatch keeper --check --try-lookups` both call `run`. A cont
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 from fencewatch.workitems.features.foreign import advice
 from fencewatch.workitems.features.foreign.made_up import unlike
-from fencewatch.workitems.features.foreign.replies import PAUSE, Finding
+from fencewatch.workitems.features.foreign.replies import PAUSE, Finding, Reader
 from fencewatch.workitems.features.foreign.rows import Values
 from fencewatch.workitems.states import Verdict
-
-if TYPE_CHECKING:
-    from fencewatch.workitems.features.foreign.lookup import LookUp
 
 SUCCESSES = 3  # the most that one trial asks about
 
 type Objection = Mapping[str, Any]  # evidence for "cannot tell": `but` or `error`, and `advice`
+
+
+class Tried(Protocol):
+    """What a trial needs of a lookup."""
+
+    @property
+    def reader(self) -> Reader:
+        """Its source, and the roles of its placeholders."""
+
+    def find(self, values: Values) -> Finding:
+        """Ask the target once about a job with these values."""
+
+    def identifiers(self, values: Values) -> dict[str, str]:
+        """Return a job's values as the target knows them."""
 
 
 class Control(NamedTuple):
@@ -36,7 +47,7 @@ class Result:
     made_up: Control | None = None  # None if the trial ended before this control
 
 
-def run(look_up: LookUp, successes: Iterable[Control], *, like: Values | None = None) -> Result:
+def run(look_up: Tried, successes: Iterable[Control], *, like: Values | None = None) -> Result:
     """Try a lookup on `successes` until one reads as "happened", and then on a made-up job.
 
     The made-up job is that success under another id. Pass as `like` a job that the lookup has just found, to copy that
@@ -52,9 +63,9 @@ def run(look_up: LookUp, successes: Iterable[Control], *, like: Values | None = 
         missed.append(success)
     if not missed:
         but = "no succeeded job is left to try the lookup on"
-        return Result({"but": but, "advice": advice.on_successes(look_up.placeholders)})
+        return Result({"but": but, "advice": advice.on_successes(look_up.reader.ownership.placeholders)})
     lines = (one.found.answer.evidence.get("advice") for one in missed if one.found.records)
-    line = next(filter(None, lines), advice.on_missed_success(look_up.placeholders))
+    line = next(filter(None, lines), advice.on_missed_success(look_up.reader.ownership.placeholders))
     return Result({"but": "the lookup does not show that a known success has happened", "advice": line})
 
 
@@ -65,7 +76,7 @@ def failure_of(found: Finding, job: str) -> Objection:
     return {"error": f"{cause}, when asked about {job}"} | ({PAUSE: evidence[PAUSE]} if PAUSE in evidence else {})
 
 
-def ask_about_made_up(look_up: LookUp, real: Values) -> Control:
+def ask_about_made_up(look_up: Tried, real: Values) -> Control:
     """Ask about a job that never ran, and differs from a `real` one only in the values that name it."""
     values, sent = dict(real), look_up.identifiers(real)
     for name in look_up.reader.ownership.identity:
@@ -82,7 +93,7 @@ def _why_made_up_fails(found: Finding) -> Objection | None:
     return None
 
 
-def _why_not_unique(look_up: LookUp) -> Objection | None:
+def _why_not_unique(look_up: Tried) -> Objection | None:
     """Object to a lookup by a value that a job may share with one whose row is gone. No control could show that."""
     owner = look_up.reader.ownership
     if owner.is_unique:
