@@ -19,10 +19,10 @@ from fencewatch.workitems.queries.work.history import EVENTS_SHOWN
 from fencewatch.workitems.queries.work.item import Item as StoredItem
 
 PayloadHash = Annotated[
-    str | None,
+    str,
     Field(
         description="The payload's plain SHA-256 in hex, or the hash that an existing table stores. It confirms a guess"
-        " of the payload, so it is null unless the caller may reveal that."
+        " of the payload, so it is empty unless the caller may reveal that."
     ),
 ]
 
@@ -133,7 +133,7 @@ class PayloadCheck(TypedDict):
 
     status: str
     reason: str | None
-    hash_found: PayloadHash
+    hash_found: PayloadHash | None
     size_bytes: int | None
     findings: dict[str, Any]
     valid_until: Time | None
@@ -215,7 +215,7 @@ def request_as_json(request: Request) -> ApprovalRequest:
         "job_type": request.job_type,
         "state": request.state,
         "fence": request.fence,
-        "payload_hash": (request.may_see_hash and request.payload_hash) or None,
+        "payload_hash": request.payload_hash if request.may_see_hash else "",
         "why": request.why,
         "evidence": request.proof or None,
         "shown": {name: value for name, value in request.shown.items() if request.may_see_hash or name != "new_hash"},
@@ -238,7 +238,7 @@ def item_as_json(item: StoredItem, offers: Sequence[Offer], status: mirror.Statu
         "double_effect_is_open": item.double is not None and item.double.is_open,
         "effects": item.double.effects if item.double else None,
         "first_seen": item.enqueued_at.isoformat(),
-        "payload_hash": item.payload_hash or None,
+        "payload_hash": item.payload_hash,
         "effect_fence": item.effect_fence,
         "effect_at": item.effect_at.isoformat() if item.effect_at else None,
         "offers": {offer.verb: {"offered": offer.because is None, "because": offer.because} for offer in offers},

@@ -134,16 +134,16 @@ def test_the_api_gives_a_payloads_hash_only_to_a_user_who_may_reveal_the_payload
     attached.deny("4")
     attached.send(attached.form("4", "redrive"))
 
-    def hashes(api: Api) -> list[str | None]:
+    def hashes(api: Api) -> list[str]:
         item, (request,) = api.get(f"items/{attached.digest('4').hex()}").json(), api.get("requests").json()["requests"]
         alone = api.get(f"requests/{request['request']}").json()
         return [one["payload_hash"] for one in (item, *item["requests"], request, alone)]
 
     api = viewer(attached)
-    assert hashes(api) == [None] * 4
+    assert hashes(api) == [""] * 4
     assert digest[:12] not in json.dumps(list(answers(api)))
     assert hashes(api_of(attached.people["ada"])) == [digest] * 4
-    assert hashes(api_of(attached.people["ada"], scope="read")) == [None] * 4
+    assert hashes(api_of(attached.people["ada"], scope="read")) == [""] * 4
 
 
 @pytest.mark.parametrize("field", ["reason", "evidence"])
