@@ -91,6 +91,7 @@ ARROWS: tuple[tuple[State, str, State], ...] = (
     (State.UNKNOWN, "void", State.UNKNOWN),
     (State.QUARANTINED, "approve", State.QUEUED),
     (State.QUARANTINED, "reconcile", State.SUCCEEDED),
+    (State.QUARANTINED, "verdict", State.SUCCEEDED),
     (State.QUARANTINED, "reject", State.FAILED_TERMINAL),
     (State.QUARANTINED, "reject", State.UNKNOWN),
     (State.QUARANTINED, "replace", State.FAILED_TERMINAL),

@@ -24,7 +24,7 @@ from fencewatch.dashboard.services.batch_shapes import (
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.queries.batches import batches
 from fencewatch.workitems.queries.common import cursors
-from fencewatch.workitems.verbs import ON_BATCHES, VERBS, Verb
+from fencewatch.workitems.verbs import ON_BATCHES, Verb
 
 _OF_VERDICT = {"verdict", "evidence", "outcome_code"}
 
@@ -79,8 +79,9 @@ class Start(Agreement):
 
     first: int = Field(3, ge=1, le=1000, description="The number of canary items, which must end before the rest run.")
     speed: int = Field(20, ge=1, le=10_000, description="The items a second after that.")
-    verdict: str = Field("", description="For a batch of verdicts: `happened`, `did_not_happen` or `cannot_tell`.")
-    evidence: str = Field("", description="For a batch of verdicts.")
+    verdict: str = Field("", description="For a batch of verdicts: `happened`, `did_not_happen` or `cannot_tell`. A batch of"
+        " approvals needs `did_not_happen` if any of its items may have acted.")
+    evidence: str = Field("", description="For a batch with a verdict.")
     outcome_code: str = Field("", description="For a batch of verdicts `happened`.")
 
 
@@ -162,7 +163,7 @@ def _texts(request: ApiRequest, body: Start, batch_id: UUID) -> dict[str, str]:
     """Return the inputs of a batch's action. Raise a problem for one that the action does not take."""
     texts = {name: text for name in _OF_VERDICT if (text := getattr(body, name))}
     found = service.progress(request.caller, batch_id) if texts else None
-    if found and (unused := sorted(texts.keys() - {one.name for one in VERBS[found.batch.verb].inputs})):
+    if found and (unused := sorted(texts.keys() - {one.name for one in service.start_inputs(found.batch, texts)})):
         raise invalid(*((f"body.{name}", "Only a batch of verdicts takes this.") for name in unused))
     return texts
 

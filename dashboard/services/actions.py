@@ -61,14 +61,15 @@ def perform(
 
 
 def expected_after(first: ActionResult, expected: ExpectedState, verb: str) -> ExpectedState | None:
-    """Return what the action `verb` expects if it follows `first`, or None if that has not left the item unknown.
+    """Return what the action `verb` expects if it follows `first`, or None if that has not left the item open to it.
 
     Its token derives from the first one, so a form that is sent twice repeats neither action.
     """
-    if (first.outcome, first.state_now) != ("applied", State.UNKNOWN) or not expected.token or first.fence_now is None:
+    state = State.QUARANTINED if verb == "approve" else State.UNKNOWN
+    if (first.outcome, first.state_now) != ("applied", state) or not expected.token or first.fence_now is None:
         return None
     token = uuid5(expected.token, verb)
-    return ExpectedState(state=State.UNKNOWN, fence=first.fence_now, reason=expected.reason, token=token)
+    return ExpectedState(state=state, fence=first.fence_now, reason=expected.reason, token=token)
 
 
 def perform_or_request(caller: Caller, verb: str, digest: bytes, expected: ExpectedState) -> ActionReport:

@@ -20,6 +20,7 @@ from fencewatch.workitems.queries.common.scope import BadFilter, Filters
 from fencewatch.workitems.queries.inbox import inbox
 from fencewatch.workitems.queries.work import lists
 from fencewatch.workitems.verbs import VERBS
+from fencewatch.workitems.verbs.row import Input
 
 type Seen = tuple[str, int]  # an item's state and fence
 
@@ -157,7 +158,7 @@ def decide(
     """
     with caller.acting(of_batch(batch_id)):
         batch = _batch(batch_id)
-        inputs = VERBS[batch.verb].inputs if batch and verb == "start_batch" else ()
+        inputs = start_inputs(batch, texts) if batch and verb == "start_batch" else ()
         given = {one.name: one.read(texts.get(one.name, "")) for one in inputs}
         if then and verb == "start_batch":
             given["then"] = then
@@ -166,6 +167,11 @@ def decide(
         return operations.decide(
             verb, batch_id, reason=reason, token=token, items_hash=items_hash, given={**given, **pace}
         )
+
+
+def start_inputs(batch: Batch, texts: Mapping[str, str]) -> tuple[Input, ...]:
+    """Return the inputs with which a batch starts. A batch of approvals may have a verdict's, if `texts` has one."""
+    return VERBS["verdict" if batch.verb == "approve" and texts.get("verdict") else batch.verb].inputs
 
 
 def of_batch(batch_id: UUID) -> Locator:

@@ -88,6 +88,7 @@ _SENTENCES = {
     ("done", "claimed"): "A worker has claimed it",
     ("done", "failed_terminal"): "It has ended",
     ("done", "unknown"): "Recorded; it stays unknown",
+    ("done", "quarantined"): "Recorded; it stays quarantined",
     ("running", "queued"): "It is in the queue again",
     ("asking", None): "The reconcile is running",
     ("asking", "follow_up"): "The first step is recorded, and the second is next",
@@ -220,6 +221,8 @@ def will_be(forecast: str, batch: Batch, length: str = "") -> str:
         then = VERBS.get(batch.given.get("then"))
         return " ".join(f"{one.button}: {does(one)}." for one in (verb, then) if one)
     if forecast == "asks":
+        if batch.verb == "approve" and "verdict_needed" in (batch.notes or ()):
+            return "The batch's verdict is recorded if it may have acted, and any payload check is made. Then it runs."
         if batch.verb == "approve":
             return (
                 "The payload is checked first, and an earlier effect is looked up, where Fencewatch can. Then it runs."

@@ -16,6 +16,7 @@ from fencewatch.workitems.queries.common.cautions import Cautions
 from fencewatch.workitems.queries.common.job_facts import FROZEN
 from fencewatch.workitems.queries.status.mirror import Status
 from fencewatch.workitems.queries.work.history import Event
+from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import VERBS, labels
 from fencewatch.workitems.verbs.on_call import RERUNS
 from fencewatch.workitems.verbs.row import Choice, Option, Verb
@@ -32,7 +33,7 @@ VERDICT_DOES = {
 _MIRROR_DOES = {"revoke": "ends the claim in your table"}
 VERDICTS = {"happened": "it happened", "did_not_happen": "it did not happen", "cannot_tell": "not known"}
 
-_AFTER_VERDICT = {"redrive": "run it again", "run_elsewhere": "I will run it elsewhere", "abandon": "cancel it"}
+_AFTER_VERDICT = {"redrive": "run it again", "run_elsewhere": "I will run it elsewhere", "approve": "approve it", "abandon": "cancel it"}
 
 REQUEST_STATUS = {"overtaken": "outdated", "void": "no longer valid"}
 RUN_STATUS = {"waits": "not asked yet", "asks": "asking now", "expired": "no answer", "overtaken": "answered too late"}
@@ -103,6 +104,8 @@ def lacks_write(mirror: Status | None, name: str) -> bool:
 @register.simple_tag(takes_context=True)
 def effect_of(context: dict[str, Any], request: Request) -> str:
     """Describe what will happen to a work item if a second approver agrees to this approval request."""
+    if request.shown.get("verdict") == "did_not_happen" and request.state == State.QUARANTINED:
+        return "Its payload can then be approved"
     if request.shown.get("verdict") == "did_not_happen" and lacks_write(context.get("mirror"), "requeue"):
         return "The item can then be cancelled"
     if request.verb == "verdict":
@@ -111,12 +114,14 @@ def effect_of(context: dict[str, Any], request: Request) -> str:
     return clause[:1].upper() + clause[1:]
 
 
-@register.filter
-def verdict_options(follow_ups: Mapping[str, bool], mirror: Status | None) -> list[Option]:
+@register.simple_tag
+def verdict_options(follow_ups: Mapping[str, bool], mirror: Status | None, state: str) -> list[Option]:
     """Return the options of a verdict's form. `follow_ups` says of each second action whether it needs an approver."""
     happened, did_not_happen, cannot_tell = cast(Choice, VERBS["verdict"].inputs[0]).options
     if lacks_write(mirror or None, "requeue"):
         did_not_happen = replace(did_not_happen, consequence="You can cancel it later.")
+    if state == State.QUARANTINED:
+        did_not_happen = replace(did_not_happen, consequence="It stays quarantined, and you can decide later.")
     both = [
         Option(
             value=f"{did_not_happen.value}+{verb}",
@@ -126,7 +131,7 @@ def verdict_options(follow_ups: Mapping[str, bool], mirror: Status | None) -> li
         for verb, words in _AFTER_VERDICT.items()
         if verb in follow_ups
     ]
-    return [*both, did_not_happen, happened, cannot_tell]
+    return [*both, did_not_happen, happened, *[cannot_tell] * (state != State.QUARANTINED)]
 
 
 @register.filter

@@ -16,7 +16,16 @@ BEGIN
                         WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(i.op_digest)));
 END $$;
 
--- Process one item: perform the action against the snapshotted state and fence, or first start the reconcile or check
+-- True if a batch of approvals has a verdict, and its user gave that after the item's settle time.
+CREATE OR REPLACE FUNCTION fencewatch.has_verdict_for(b fencewatch.batch, i fencewatch.batch_item) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT b.given ? 'verdict' AND fencewatch.settles_at(w, coalesce(t.settle_seconds, 60)) <= b.started_at
+      FROM fencewatch.work_item w
+      LEFT JOIN fencewatch.job_type t ON t.name = w.job_type
+     WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(i.op_digest))
+$$;
+
+-- Process one item: perform the action against the snapshotted state and fence, or first the reconcile, check or verdict
 -- that it needs, unless one is already running. Returns false if the item is locked, and must be tried again.
 CREATE OR REPLACE FUNCTION fencewatch.process_item(b fencewatch.batch, i fencewatch.batch_item) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -43,6 +52,9 @@ BEGIN
            SELECT FROM fencewatch.item_now(i.op_digest) w JOIN fencewatch.job_type t ON t.name = w.job_type
             WHERE t.reconciles) THEN
         missing := coalesce(fencewatch.refusal(of_verb, i.op_digest), fencewatch.missing_last_check(of_verb, i));
+    END IF;
+    IF missing = 'verdict_needed' AND NOT fencewatch.has_verdict_for(b, i) THEN
+        missing := NULL;   -- the approval is refused
     END IF;
     next_verb := coalesce(CASE WHEN NOT has_asked_last THEN fencewatch.question_before(missing) END, of_verb);
     IF missing IN ('reconcile_runs', 'check_runs') AND fencewatch.stands_as(i.op_digest, i.state, i.fence) THEN

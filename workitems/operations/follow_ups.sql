@@ -46,7 +46,8 @@ CREATE OR REPLACE FUNCTION fencewatch.keep_applied(
 RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF of_verb = 'check' OR of_verb = 'reconcile' AND state_now = 'unknown' THEN
+    IF of_verb = 'check' OR of_verb = 'reconcile' AND state_now = 'unknown'
+       OR of_verb = 'verdict' AND (SELECT b.verb = 'approve' FROM fencewatch.batch b WHERE b.batch_id = i.batch_id) THEN
         PERFORM fencewatch.keep_result(i, 'asking', NULL, fence_now);
     ELSIF state_now = 'unknown' AND i.is_at_follow_up IS NOT TRUE
           AND (SELECT b.given ? 'then' FROM fencewatch.batch b WHERE b.batch_id = i.batch_id) THEN

@@ -22,7 +22,7 @@ CREATE OR REPLACE FUNCTION fencewatch.bars_from_deciding(of_request uuid) RETURN
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(fencewatch.second_person_fault(r.requested_by, fencewatch.context_user(), 'own_request'),
                     CASE WHEN NOT fencewatch.still_may(r) THEN 'requester_may_no_longer'
-                         ELSE fencewatch.not_theirs(r.verb, r.tenant_digest, r.job_type) END)
+                         ELSE fencewatch.not_theirs_in(r.state, r.verb, r.tenant_digest, r.job_type) END)
       FROM fencewatch.second_person_request r
      WHERE r.request_id = of_request AND fencewatch.context_sees(r.tenant_digest)
 $$;
@@ -50,12 +50,12 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
       JOIN fencewatch.audit_entry e
         ON e.op_digest = r.op_digest AND e.verb = 'verdict' AND e.outcome = 'applied' AND e.fence_after = r.fence
       JOIN fencewatch.audit_text t ON t.entry_id = e.entry_id
-     WHERE r.verb IN ('redrive', 'run_elsewhere', 'approve', 'abandon')
+     WHERE r.verb IN ('redrive', 'run_elsewhere', 'approve', 'replace', 'abandon')
     UNION ALL   -- audit entries stay behind when a tenant moves
     SELECT a.started_by, a.verdict, a.ended_at, NULL
       FROM asked r
       JOIN fencewatch.reconcile_run a ON a.item_id = r.item_id AND a.by_person AND a.fence = r.fence
-     WHERE r.verb IN ('redrive', 'run_elsewhere', 'approve', 'abandon')
+     WHERE r.verb IN ('redrive', 'run_elsewhere', 'approve', 'replace', 'abandon')
        AND NOT EXISTS (SELECT FROM fencewatch.audit_entry e
                         WHERE e.op_digest = r.op_digest AND e.verb = 'verdict' AND e.outcome = 'applied'
                           AND e.fence_after = r.fence)
@@ -74,7 +74,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                AND NOT fencewatch.request_is_revoked(r)
                AND ((SELECT fencewatch.context_sees_all())
                     OR r.tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]))
-             GROUP BY r.requested_by, r.verb, r.tenant_digest, r.job_type) alike
+             GROUP BY r.requested_by, r.verb, r.state, r.tenant_digest, r.job_type) alike
      WHERE fencewatch.bars_from_deciding(alike.first) IS NULL
 $$;
 

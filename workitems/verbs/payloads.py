@@ -35,9 +35,10 @@ ON_PAYLOADS = (
         effect="Puts the item back to `queued` with the same payload. The claim that ended in quarantine does not"
         " count as an attempt, if the worker did not begin.",
         condition="The payload has passed a check that has not expired. If Fencewatch cannot check the payload, a second"
-        " approver must agree, unless the [approval rule](#approval-rules) is looser. If nothing prevents a"
-        " duplicate, a [last lookup](#the-last-lookup) must find nothing. If the item is unknown because its"
-        " payload was rejected, the conditions of `redrive` also apply.",
+        " approver must agree, unless the [approval rule](#approval-rules) is looser. If your own workers run the"
+        " item and it [may have acted](#a-quarantined-job-that-may-have-acted), the settle time is over, and a lookup"
+        " or a verdict says `did_not_happen`. If the item is unknown because its payload was rejected, the"
+        " conditions of `redrive` also apply.",
         states=(State.QUARANTINED,),
         leads_to=(State.QUEUED,),
         changes=(
@@ -60,6 +61,14 @@ ON_PAYLOADS = (
         wakes=Process.WORKERS,
         refusals={
             "no_fresh_check": "Check the payload first.",
+            "verdict_needed": "It may have acted before it was quarantined. Look it up, and record the verdict that"
+            " it did not happen.",
+            "batch_needs_verdict": "A batch of approvals takes only the verdict that none of its jobs happened, and"
+            " needs it if any may have acted.",
+            "approval_asks": "Approve asks the other system. If that cannot tell, you can record a verdict.",
+            "reject_first": "It may have acted before it was quarantined. Reject it, so that its lookup finds out."
+            " If it did not happen, you can still approve it, or replace it once on-call has cancelled it.",
+            "reject_if_unresolved": "If you cannot find out whether it happened, reject it. On-call then takes over.",
             "check_unanswered": "The payload must be read once more, and that failed or took too long. Check that the"
             " keeper runs and reaches it, and try again.",
             "payload_changed": "The payload has changed or vanished since it was checked, so nothing was approved.",
@@ -75,7 +84,8 @@ ON_PAYLOADS = (
         effect="Ends the item as `failed_terminal` and enqueues a **new** operation with the new payload, in one"
         " transaction. The two items link to each other.",
         condition="The item is quarantined or `failed_terminal`. The new operation id is not in use. The new payload"
-        " follows a schema of the job type. The job type is not from a file.",
+        " follows a schema of the job type. The job type is not from a file. If a quarantined item [may have"
+        " acted](#a-quarantined-job-that-may-have-acted), a verdict says `did_not_happen`.",
         states=(State.QUARANTINED, State.FAILED_TERMINAL),
         leads_to=(State.UNKNOWN, State.FAILED_TERMINAL),
         changes=("fault",),

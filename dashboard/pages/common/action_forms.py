@@ -41,6 +41,9 @@ _VERDICT_WITHOUT_LOOKUP = replace(
     ),
 )
 _RUN_ELSEWHERE = replace(VERBS["run_elsewhere"], button=VERBS["run_elsewhere"].submit)
+_VERDICT_ON_QUARANTINED = replace(
+    _VERDICT_WITHOUT_LOOKUP, does="records whether it acted before it was quarantined"
+)
 REVEAL_ALL = replace(VERBS["reveal"], does="shows its ids, error and payload, and logs that you saw them")
 
 
@@ -56,7 +59,10 @@ def applicable_actions(item: Item) -> tuple[str, ...]:
         return ("reveal",)
     if item.awaits_approval:
         return tuple(verb.code for verb in ON_ITEMS if verb.before_first_run)
-    more = ("check", "approve") if item.is_rejected else ()
+    more: tuple[str, ...] = ("check", "approve") if item.is_rejected else ()
+    is_in_doubt = (item.begun and not item.facts.is_safe_to_repeat) or (item.step and item.step.code == "verdict")
+    if item.state is State.QUARANTINED and is_in_doubt:
+        more = ("verdict",)
     fitting = [verb.code for verb in ON_ITEMS if item.state in _states_of(verb) or verb.code in more]
     if item.state is State.FAILED_TERMINAL:
         return tuple(code for code in fitting if {"redrive": item.ran_out, "abandon": not item.closed}.get(code, True))
@@ -153,6 +159,8 @@ def forms_for_item(
         "reveal": REVEAL_ALL,
         "run_elsewhere": _RUN_ELSEWHERE,
     }
+    if item.state is State.QUARANTINED:
+        reworded["verdict"] = _VERDICT_ON_QUARANTINED
     return tuple(form(one) for one in offers if one.verb in applies and not (by_hand and one.verb == "reconcile"))
 
 

@@ -9,11 +9,11 @@ from fencewatch.workitems.operations.actions import Offer
 from fencewatch.workitems.queries.work.item import Item
 from fencewatch.workitems.verbs.on_call import RERUNS
 
-_AFTER_DENIAL = (*RERUNS, "abandon")
+_AFTER_DENIAL = (*RERUNS, "approve", "abandon")
 # The refusals that the first action removes.
 _CURED_BY: Mapping[str, Container[str | None]] = {
     "verdict": {
-        *(None, "no_fresh_verdict", "no_fresh_answer", "second_person_needed"),
+        *(None, "no_fresh_verdict", "no_fresh_answer", "verdict_needed", "second_person_needed"),
         *("key_window_over", "looked_before_settled", "not_settled"),
     },
     "revoke": {"not_unknown"},
@@ -23,7 +23,8 @@ _CURED_BY: Mapping[str, Container[str | None]] = {
 def follow_ups_on(item: Item, verb: str, offers: Sequence[Offer]) -> dict[str, bool]:
     """Return the actions that the form of `verb` offers to take next, each with whether it needs a second approver."""
     after_take = "redrive" if item.facts.is_safe_to_repeat else "confirm_exit"
-    wanted = _AFTER_DENIAL if verb == "verdict" else [after_take]
+    after_verdict = ["approve"] if item.waits_for_producer else [*RERUNS, "abandon"]
+    wanted = after_verdict if verb == "verdict" else [after_take]
     cured = {offer.verb for offer in offers if offer.because in _CURED_BY.get(verb, ())}
     return {one: one in item.cautions.takes_two for one in wanted if one in cured}
 

@@ -112,8 +112,9 @@ def _lacks_approver(item: Item, forms: Sequence[ActionForm]) -> str:
     ahead = [request.verb for request in item.requests if request.waits and request.refusal == "own_request"]
     ahead += [form.verb.code for form in forms if form.is_request]
     may_decide = any(form.offered and form.verb.code in ("reconcile", "verdict") for form in forms)
-    if may_decide and item.facts.approval_rule and "redrive" in item.cautions.takes_two and not item.closed:
-        ahead.append("redrive")
+    rerun = "approve" if item.waits_for_producer else "redrive"
+    if may_decide and item.facts.approval_rule and rerun in item.cautions.takes_two and not item.closed:
+        ahead.append(rerun)
     of_item: dict[str, Any] = {"tenant": item.tenant_digest, "job_type": item.job_type}
     return next((verb for verb in dict.fromkeys(ahead) if not has_second_approver(verb, **of_item)), "")
 

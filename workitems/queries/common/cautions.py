@@ -22,7 +22,7 @@ class Cautions:
     may_have_live_worker: bool = True
     payload_changed_at: datetime.datetime | None = None
     may_stand_in: bool = False
-    takes_two: Sequence[str] = ()  # those of the reruns and `abandon` that need a second approver, after a verdict
+    takes_two: Sequence[str] = ()  # those of the actions that may follow a verdict that need a second approver
     exit_confirmed_by: int | None = None
     exit_confirmed_at: datetime.datetime | None = None
 

@@ -33,7 +33,7 @@ DECLARE
                        WHERE v.item_id = w.item_id AND v.fence = w.fence AND v.by_person
                          AND v.verdict = 'did_not_happen');
 BEGIN
-    RETURN w.state = 'unknown' AND (denial IS NOT NULL OR NOT is_recorded)
+    RETURN (w.state = 'unknown' AND NOT is_recorded OR denial IS NOT NULL)
        AND (SELECT r.verdict FROM fencewatch.reconcile_run r
              WHERE r.item_id = w.item_id AND (r.run_id > denial) IS NOT TRUE AND NOT r.by_person
              ORDER BY r.run_id DESC
@@ -48,7 +48,7 @@ RETURNS TABLE (op_digest bytea, may_have_live_worker boolean, payload_changed_at
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT w.op_digest, fencewatch.may_have_live_worker(w), fencewatch.payload_changed_at(w),
            fencewatch.may_stand_in(w, false),
-           ARRAY(SELECT v FROM unnest('{redrive,run_elsewhere,abandon}'::text[]) v
+           ARRAY(SELECT v FROM unnest('{redrive,run_elsewhere,approve,abandon}'::text[]) v
                   WHERE fencewatch.takes_two(v, w)),
            (e.detail ->> 'by')::bigint, e.at
       FROM fencewatch.work_item w, fencewatch.confirmed_exit_of(w) e
@@ -68,6 +68,9 @@ BEGIN
     END IF;
     IF 'payload_changed' <> ALL (notes) AND of_verb = 'approve' THEN
         notes := notes || ARRAY(SELECT 'payload_changed' WHERE fencewatch.payload_changed_at(w) IS NOT NULL);
+    END IF;
+    IF 'verdict_needed' <> ALL (notes) AND of_verb = 'approve' THEN
+        notes := notes || ARRAY(SELECT 'verdict_needed' WHERE fencewatch.doubt_refusal(of_verb, w) = 'verdict_needed');
     END IF;
     IF 'may_stand_in' <> ALL (notes) AND of_verb IN ('redrive', 'approve', 'verdict') THEN
         notes := notes || ARRAY(SELECT 'may_stand_in' WHERE fencewatch.may_stand_in(w, of_verb <> 'verdict'));

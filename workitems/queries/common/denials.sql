@@ -1,7 +1,8 @@
 -- The unknown items that are known not to have acted, so that counts and lists do not say "may have acted" of them.
 
 -- Return the unknown items of the signed context that have a valid answer "did not happen" at the time `at`: those
--- among `of_items`, or with null those of the newest 10,000 answers. `is_begun`: it would count as begun otherwise.
+-- among `of_items`, quarantined ones too, or with null those of the newest 10,000 answers. `is_begun`: it would count
+-- as begun otherwise.
 -- `is_final`, only for `of_items`: no earlier call can still arrive, as in fencewatch.denial_refusal.
 CREATE OR REPLACE FUNCTION fencewatch.denials(at timestamptz, of_items bigint[] DEFAULT NULL)
 RETURNS TABLE (item_id bigint, job_type text, is_begun boolean, is_final boolean, because text, fault text)
@@ -29,7 +30,8 @@ BEGIN
              WHERE r.item_id = ANY (of_items) AND (tenants IS NULL OR r.tenant_digest = ANY (tenants))) a (run)
       JOIN fencewatch.work_item w ON w.tenant_id = (a.run).tenant_id AND w.operation_id = (a.run).operation_id
       LEFT JOIN fencewatch.job_type t ON t.name = w.job_type
-     WHERE CASE WHEN w.state = 'unknown' AND NOT w.closed AND w.fence = (a.run).fence
+     WHERE CASE WHEN (w.state = 'unknown' OR w.state = 'quarantined' AND of_items IS NOT NULL)
+                     AND NOT w.closed AND w.fence = (a.run).fence
                 THEN fencewatch.is_valid_denial(a.run, w, t, at) END;
 END $$;
 

@@ -42,10 +42,6 @@ _KEY_OF_ANY_AGE = "The table does not say when it was first sent, so the provide
 _END_IT_FIRST = (
     "A worker that held it may only be frozen: make sure that its process had ended before the other system was asked."
 )
-_EARLIER = (
-    "It may have acted before it was quarantined. Look it up in the other system first. If it happened, reject it: it"
-    " becomes unknown, and a reconcile ends it."
-)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -181,11 +177,7 @@ class JobFacts:
         worker that had it may still run. The defaults assume all three.
         """
         if verb == "approve":
-            is_unsafe = self.is_foreign and self.target in (Target.C, Target.D) and begun and not self.is_safe_to_repeat
-            return " ".join(
-                [_UNREAD] * self.has_unread_payloads
-                + [_EARLIER] * (is_unsafe and not (self.reconciles and (self.can_repeat or self.forgets_keys)))
-            )
+            return _UNREAD if self.has_unread_payloads else ""
         if verb in RERUNS and begun and self.forgets_keys:
             return f"{_KEY_OF_ANY_AGE} {_END_IT_FIRST}" if may_be_alive else _KEY_OF_ANY_AGE
         if self.is_safe_to_repeat or not may_be_alive:

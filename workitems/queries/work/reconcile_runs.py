@@ -61,7 +61,7 @@ def _valid_until(row: ReconcileRun, item: Any, at: datetime.datetime) -> datetim
     if (
         row.verdict != Verdict.DID_NOT_HAPPEN
         or row.asked_at is None
-        or item.state != State.UNKNOWN
+        or item.state not in (State.UNKNOWN, State.QUARANTINED)
         or row.fence != item.fence
         or item.is_fence_old
     ):
