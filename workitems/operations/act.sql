@@ -117,6 +117,7 @@ BEGIN
     -- Only a verdict needs evidence. The verdict that nobody can tell needs none, since there is nothing to show.
     press.proof := CASE WHEN press.verb = 'verdict'
                              OR press.verb IN ('request', 'start_batch') AND press.subject = 'verdict'
+                             OR press.verb = 'start_batch' AND press.subject = 'approve' AND press.given ? 'verdict'
                         THEN CASE WHEN press.given ->> 'verdict' <> 'cannot_tell' OR press.proof ~ '\S'
                                   THEN coalesce(press.proof, '') END END;
     IF press.verb IN ('agree', 'decline', 'withdraw') THEN
@@ -168,7 +169,8 @@ BEGIN
     press.because := coalesce(press.because,
                               CASE WHEN (SELECT v.on_batch FROM fencewatch.verbs() v WHERE v.verb = press.verb)
                                    THEN fencewatch.batch_not_theirs(press.verb, press.batch, press.person)
-                                   ELSE fencewatch.not_theirs(right_to, press.tenant, press.job_type) END,
+                                   ELSE fencewatch.not_theirs_in(press.seen_state, right_to, press.tenant,
+                                                                 press.job_type) END,
                               -- A batch stores its item's result in the same transaction, and so repeats nothing.
                               CASE WHEN press.token IS NULL AND NOT is_in_batch THEN 'token_missing' END);
     IF press.because IS NOT NULL THEN

@@ -131,6 +131,10 @@ BEGIN
                                                       '{subject,against_system}', to_jsonb(against))::text, true)
        FROM fencewatch.is_against_system(press.item, of_verdict) against
       WHERE against IS NOT NULL;
+    IF press.because IS NULL AND press.seen_state = 'quarantined' AND of_verdict <> 'happened' THEN
+        press := fencewatch.deny_quarantined(press);   -- quarantine_verdicts.sql
+        RETURN;
+    END IF;
     UPDATE fencewatch.work_item w
        SET state = CASE of_verdict WHEN 'happened' THEN 'succeeded' ELSE w.state END,
            fence = w.fence + 1,
@@ -138,7 +142,7 @@ BEGIN
            outcome_code = CASE of_verdict WHEN 'happened' THEN coalesce(nullif(code, ''), 'recorded_by_person')
                                      ELSE w.outcome_code END
      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(press.item))
-       AND w.state = 'unknown'
+       AND w.state IN ('unknown', 'quarantined')
        AND w.state = press.seen_state
        AND w.fence = press.seen_fence
        AND press.because IS NULL

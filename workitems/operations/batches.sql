@@ -96,16 +96,17 @@ BEGIN
     IF because IS NULL OR question IS NULL THEN
         RETURN coalesce(because, CASE WHEN fencewatch.needs_last_lookup(of_verb, i.op_digest) THEN 'asks' END, 'acts');
     END IF;
-    because := coalesce(fencewatch.not_theirs(question, i.tenant_digest, i.job_type),
+    because := coalesce(fencewatch.not_theirs_in(i.state, question, i.tenant_digest, i.job_type),
                         fencewatch.standing_refusal(question, i.op_digest));
     RETURN CASE WHEN because IS NULL OR because IN ('reconcile_runs', 'check_runs') THEN 'asks' ELSE because END;
 END $$;
 
--- The action (reconcile or check) that can resolve this refusal, or null.
+-- The action (reconcile, check or verdict) that can resolve this refusal, or null.
 CREATE OR REPLACE FUNCTION fencewatch.question_before(because text) RETURNS text
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN because IN ('no_fresh_answer', 'ask_first', 'reconcile_runs') THEN 'reconcile'
-                WHEN because IN ('no_fresh_check', 'check_runs') THEN 'check' END
+                WHEN because IN ('no_fresh_check', 'check_runs') THEN 'check'
+                WHEN because = 'verdict_needed' THEN 'verdict' END
 $$;
 
 -- Forecast up to `most` items of a batch, as its user, and return their number. It stops after a second, so that a busy
@@ -259,6 +260,11 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                 THEN 'nothing_to_do'
                 WHEN EXISTS (SELECT FROM fencewatch.batch_item i WHERE i.batch_id = press.batch AND i.forecast IS NULL)
                 THEN 'not_examined'
+                WHEN press.subject = 'approve' AND press.given ->> 'verdict' IS DISTINCT FROM 'did_not_happen'
+                     AND EXISTS (SELECT FROM fencewatch.batch b
+                                  WHERE b.batch_id = press.batch
+                                    AND (press.given ? 'verdict' OR 'verdict_needed' = ANY (b.notes)))
+                THEN 'batch_needs_verdict'
                 WHEN press.subject = 'verdict'
                      AND fencewatch.verdict_fault(press.given ->> 'verdict', press.given ->> 'outcome_code') IS NOT NULL
                      AND NOT EXISTS (SELECT FROM fencewatch.batch_item i
@@ -390,8 +396,9 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
                          WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item)))
        AND i.acting_xid = pg_current_xact_id_if_assigned()
        AND b.agreed_by IS NOT NULL
-       AND of_verb IN (b.verb, b.given ->> 'then', 'reconcile', 'check')
-       AND fencewatch.not_theirs(of_verb, i.tenant_digest, i.job_type, b.agreed_by) IS NULL
+       AND (of_verb IN (b.verb, b.given ->> 'then', 'reconcile', 'check')
+            OR of_verb = 'verdict' AND b.given ? 'verdict')
+       AND fencewatch.not_theirs_in(i.state, of_verb, i.tenant_digest, i.job_type, b.agreed_by) IS NULL
 $$;
 
 ALTER TABLE batch ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;

@@ -30,8 +30,10 @@ BEGIN
            AND fencewatch.can_be_asked(w, t)
            AND (w.state = 'unknown'
                 OR t.declared_at IS NOT NULL AND (w.state = 'quarantined' AND fencewatch.is_begun(w)
+                                                  OR fencewatch.is_in_doubt(w, t)
                                                   OR w.state = 'queued' AND of_verb = 'run_now'))
            AND (fencewatch.is_unprotected(w, t)
+                OR fencewatch.is_in_doubt(w, t)   -- no reconcile can answer for a quarantined item
                 OR t.declared_at IS NULL AND fencewatch.acted_in(w, t, fencewatch.timeline()) = '?'));
 END $$;
 

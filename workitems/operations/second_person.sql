@@ -184,7 +184,7 @@ $$;
 CREATE OR REPLACE FUNCTION fencewatch.still_may(r fencewatch.second_person_request) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
-    SELECT fencewatch.not_theirs(r.verb, r.tenant_digest, r.job_type, r.requested_by) IS NULL
+    SELECT fencewatch.not_theirs_in(r.state, r.verb, r.tenant_digest, r.job_type, r.requested_by) IS NULL
            AND NOT fencewatch.may_have_changed_hands(r.requested_by, r.requested_at)
            AND NOT fencewatch.request_is_revoked(r)
 $$;

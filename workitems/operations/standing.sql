@@ -97,7 +97,10 @@ BEGIN
                                                                    WHERE t.name = w.job_type)),
                         fencewatch.input_refusal(of_verb, w));
     ELSIF of_verb IN ('check', 'approve', 'replace', 'reject') THEN
-        RETURN fencewatch.input_refusal(of_verb, w);
+        RETURN coalesce(fencewatch.input_refusal(of_verb, w), fencewatch.doubt_refusal(of_verb, w));
+    ELSIF of_verb = 'verdict' AND w.state = 'quarantined' THEN
+        RETURN fencewatch.quarantine_verdict_refusal(w, (SELECT t FROM fencewatch.job_type t
+                                                          WHERE t.name = w.job_type));
     ELSIF of_verb = 'run_now' THEN
         RETURN fencewatch.run_now_refusal(w, (SELECT t FROM fencewatch.job_type t WHERE t.name = w.job_type));
     ELSIF of_verb = 'confirm_exit' AND w.state = 'unknown' THEN
@@ -313,8 +316,8 @@ CREATE OR REPLACE FUNCTION fencewatch.offers_of(of_item bytea, of_verbs text[])
 RETURNS TABLE (verb text, because text, settles_at timestamptz)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH item AS MATERIALIZED (   -- once, and not for each verb
-        SELECT w.tenant_digest, w.job_type, fencewatch.context_user() AS person,
-               CASE WHEN w.state = 'unknown'
+        SELECT w.state, w.tenant_digest, w.job_type, fencewatch.context_user() AS person,
+               CASE WHEN w.state IN ('unknown', 'quarantined')
                     THEN (SELECT fencewatch.settles_at(i, coalesce(t.settle_seconds, 60))
                             FROM fencewatch.work_item i
                            WHERE i.ctid = w.place) END AS settles_at
@@ -323,7 +326,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
          WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
            AND fencewatch.context_sees(w.tenant_digest))
     SELECT v.verb,
-           coalesce(fencewatch.not_theirs(v.verb, w.tenant_digest, w.job_type, w.person),
+           coalesce(fencewatch.not_theirs_in(w.state, v.verb, w.tenant_digest, w.job_type, w.person),
                     fencewatch.refusal(v.verb, of_item)),
            w.settles_at
       FROM fencewatch.verbs() WITH ORDINALITY v

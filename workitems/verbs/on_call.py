@@ -177,7 +177,7 @@ ON_CALL = (
         " as unresolved.",
         condition="The settle time is over. If the job type has a lookup, Fencewatch has tried that first. The user gives"
         " evidence, unless nobody can find out. If the verdict contradicts the lookup, a second approver must"
-        " agree.",
+        " agree. The item is unknown, or is [quarantined and may have acted](#a-quarantined-job-that-may-have-acted).",
         states=(State.UNKNOWN,),
         leads_to=(State.UNKNOWN, State.SUCCEEDED),
         changes=("closed",),

@@ -122,6 +122,7 @@ FILES = (
     "operations/checks.sql",
     "operations/last_check.sql",
     "operations/approvals.sql",
+    "operations/quarantine_verdicts.sql",
     "operations/revoked_tokens.sql",
     "operations/second_person.sql",
     "operations/batches.sql",

@@ -43,8 +43,9 @@ SELECT i.*, (SELECT t.label FROM fencewatch.tenant t WHERE t.tenant_digest = i.t
        i.state = 'unknown'
        AND (i.fence >> 32) - i.timeline_shift <> ALL ((SELECT fencewatch.safe_timelines())::bigint[]),
        h.held_until, h.held_reason, h.held_by,
-       CASE WHEN i.state = 'unknown' AND EXISTS (SELECT FROM fencewatch.reconcile_run r WHERE r.item_id = i.item_id
-                                                    AND r.fence = i.fence AND r.verdict = 'did_not_happen')
+       CASE WHEN i.state IN ('unknown', 'quarantined')
+                 AND EXISTS (SELECT FROM fencewatch.reconcile_run r WHERE r.item_id = i.item_id
+                                AND r.fence = i.fence AND r.verdict = 'did_not_happen')
             THEN (SELECT bool_or(d.is_final) FROM fencewatch.denied_items(%(at)s, ARRAY[i.item_id]) d) END
   FROM (SELECT {_COLUMNS}, i.claim_priority, i.failing_since, i.failed_with, NULL::timestamptz
           FROM fencewatch.work_item i

@@ -232,6 +232,8 @@ def _first_allowed(row: Row, verbs: Sequence[str], refusals: Sequence[str], matt
     for place, because in enumerate(refusals):
         if because == "looked_before_settled" and _is_settling(row, matters):
             because = "not_settled"  # another lookup would be as early
+        if because == "verdict_needed":  # of a quarantined item, whose verdict's form goes on to the approval
+            return Step(code="verdict", owner=row.next_owner, barred=barred[:place])
         if because in _WAIT_FOR:
             return _wait(row, _WAIT_FOR[because], matters, barred=barred[:place])
     if len(refusals) == len(verbs):
