@@ -12,10 +12,12 @@ from fencewatch.dashboard.api.fields import Body, Listing, Paging, PathDigest
 from fencewatch.dashboard.api.item_actions import body_of, expected, given_of
 from fencewatch.dashboard.api.newest_first import newest_first
 from fencewatch.dashboard.services import actions
+from fencewatch.dashboard.services.ending_shapes import Decline, decline_as_json
 from fencewatch.dashboard.services.json_types import Time
 from fencewatch.dashboard.services.ownership import of_request
 from fencewatch.dashboard.services.shapes import ApprovalRequest, request_as_json
 from fencewatch.workitems.queries.approvals import approval_requests
+from fencewatch.workitems.queries.approvals.endings import declines_of
 from fencewatch.workitems.verbs import ON_REQUESTS, REQUEST, TAKES_TWO, VERBS, Verb
 
 
@@ -45,6 +47,7 @@ class RequestDetails(ApprovalRequest):
 
     requested_at: Time
     verdicts: list[Finding]
+    declines: Annotated[list[Decline], Field(description="Those of its item that still stand.")]
     ended_at: Time | None
     ended_by: int | None
     ended_why: str | None
@@ -76,6 +79,8 @@ def get_request(request: ApiRequest, request_id: UUID) -> RequestDetails:
         if found is None:
             raise absent("no_such_request")
         answers = approval_requests.answers_to([found])[request_id]
+        digest = bytes.fromhex(found.full)
+        declines = declines_of([digest]).get(digest, ())
     return {
         **request_as_json(found),
         "requested_at": found.requested_at.isoformat(),
@@ -83,6 +88,7 @@ def get_request(request: ApiRequest, request_id: UUID) -> RequestDetails:
             {"person": one.person, "verdict": one.verdict, "at": one.at.isoformat(), "words": one.words}
             for one in answers
         ],
+        "declines": [decline_as_json(one) for one in declines],
         "ended_at": found.ended_at.isoformat() if found.ended_at else None,
         "ended_by": found.ended_by,
         "ended_why": found.ended_why,

@@ -79,8 +79,11 @@ class Start(Agreement):
 
     first: int = Field(3, ge=1, le=1000, description="The number of canary items, which must end before the rest run.")
     speed: int = Field(20, ge=1, le=10_000, description="The items a second after that.")
-    verdict: str = Field("", description="For a batch of verdicts: `happened`, `did_not_happen` or `cannot_tell`. A batch of"
-        " approvals needs `did_not_happen` if any of its items may have acted.")
+    verdict: str = Field(
+        "",
+        description="For a batch of verdicts: `happened`, `did_not_happen` or `cannot_tell`. A batch of"
+        " approvals needs `did_not_happen` if any of its items may have acted.",
+    )
     evidence: str = Field("", description="For a batch with a verdict.")
     outcome_code: str = Field("", description="For a batch of verdicts `happened`.")
 

@@ -7,6 +7,7 @@ from fencewatch.workitems.identifiers import show, show_fence
 from fencewatch.workitems.operations.actions import Offer
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.approvals.approval_requests import Request
+from fencewatch.workitems.queries.approvals.endings import Decline
 from fencewatch.workitems.queries.common.rows import Row, duration_in_words
 from fencewatch.workitems.queries.status.mirror import DOUBTS, UNLISTED, Status
 from fencewatch.workitems.queries.work.item import Item
@@ -28,12 +29,19 @@ def row_as_line(row: Row, status: Status | None = None) -> str:
     )
 
 
-def request_as_line(request: Request) -> str:
-    """Format a two-person approval request as a single line."""
+def decline_as_line(decline: Decline) -> str:
+    """Format a second approver's decline as a single line."""
+    items = f" for {decline.items:,} of these items" if decline.items else ""
+    return f"A second approver declined {decline.verb}{items}{f': {decline.why}' if decline.why else '.'}"
+
+
+def request_as_line(request: Request, declines: Sequence[Decline] = ()) -> str:
+    """Format a two-person approval request, with the earlier declines of its item, as a single line."""
     note = "for you to decide" if request.is_yours_to_decide else refusal_message(request.refusal)
     return one_line(
         f"{request.request_id}  {request.verb} {request.full}  {show(bytes.fromhex(request.full))},"
         f" fence {fence_option(request.fence)}: {request.why}  ({note})"
+        + "".join(f"  {decline_as_line(one)}" for one in declines)
     )
 
 
@@ -64,6 +72,7 @@ def item_as_text(item: Item, offers: Sequence[Offer], status: Status | None = No
         *([f"{item.contradiction_words} Ask the provider which is true."] if item.contradiction else []),
         *([f"{item.double.title}. Close this on the item's page."] if item.double and item.double.is_open else []),
         *(f"The earlier worker {one.name} may be alive. Stop it before a verdict." for one in item.earlier_workers),
+        *map(decline_as_line, item.declines),
         f"Next step: {item.next_owner}{f': {item.step.label}' if item.step else ''}",
         f"Duplicate risk: {item.duplicate_risk}",
     ]

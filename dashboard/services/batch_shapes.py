@@ -5,6 +5,7 @@ from typing import Annotated, TypedDict
 
 from pydantic import Field
 
+from fencewatch.dashboard.services.ending_shapes import Decline, decline_as_json
 from fencewatch.dashboard.services.json_types import Digest, Fence, Time
 from fencewatch.dashboard.templatetags.batches import STAGES, stage_of
 from fencewatch.workitems.models import Batch
@@ -42,6 +43,7 @@ class BatchProgress(BatchSummary):
     ]
     results: Annotated[dict[str, int], Field(description=f"Items by result: {', '.join(KINDS)}.")]
     cautions: list[str]
+    declines: Annotated[list[Decline], Field(description="Its own, or before it runs the earlier ones of its items.")]
 
 
 class BatchMember(TypedDict):
@@ -89,6 +91,7 @@ def progress_as_json(found: Progress) -> BatchProgress:
         "forecast": {part.key: part.count for part in found.expected if part.key},
         "results": {part.key: part.count for part in found.kinds},
         "cautions": list(found.cautions),
+        "declines": [decline_as_json(decline) for decline in found.declines],
     }
 
 

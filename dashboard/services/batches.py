@@ -1,7 +1,7 @@
 """Batches: making one on each shard that has the selected items, reading it, and starting or controlling it."""
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import batched
 from typing import Any
 from uuid import UUID
@@ -15,6 +15,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.models import Batch, BatchItem
 from fencewatch.workitems.operations import batches as operations
 from fencewatch.workitems.operations.actions import ActionResult
+from fencewatch.workitems.queries.approvals.endings import declines_about
 from fencewatch.workitems.queries.batches import batches
 from fencewatch.workitems.queries.common.scope import BadFilter, Filters
 from fencewatch.workitems.queries.inbox import inbox
@@ -136,7 +137,8 @@ def create(caller: Caller, verb: str, selection: Selection, *, once: Once | None
 def progress(caller: Caller, batch_id: UUID) -> batches.Progress | None:
     """Return a batch with its preview, progress or results, or None if the user sees no such batch."""
     with caller.on_shard_of(of_batch(batch_id)), caller.context():
-        return batches.progress(batch_id)
+        found = batches.progress(batch_id)
+        return found and replace(found, declines=declines_about(found.batch))
 
 
 def decide(
@@ -151,7 +153,7 @@ def decide(
     pace: Mapping[str, int],
     then: str = "",
 ) -> ActionResult:
-    """Start, approve, pause, resume or cancel a batch.
+    """Start, agree to, decline, pause, resume or cancel a batch.
 
     `items_hash` stands for the items that the user saw; None takes them as they are. To start, `texts` has the inputs
     of the batch's action by name, `pace` may have `first` and `speed`, and `then` names a follow-up.

@@ -12,6 +12,7 @@ from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.approvals.approval_requests import Request, RequestDecision
 from fencewatch.workitems.queries.approvals.approval_rules import RULES
+from fencewatch.workitems.queries.approvals.endings import Change
 from fencewatch.workitems.queries.common.cautions import Cautions
 from fencewatch.workitems.queries.common.job_facts import FROZEN
 from fencewatch.workitems.queries.status.mirror import Status
@@ -87,6 +88,13 @@ def event_label(event: Event) -> str:
         return "Seen again"
     is_of_restore = event.verb == "sweep" and event.outcome_code == "restored"
     return labels.label(labels.ENTRIES if is_of_restore else labels.EVENTS, event.verb)
+
+
+@register.filter
+def change_label(change: Change) -> str:
+    """Return the label of the event that has made a request outdated."""
+    event = change.event or ""
+    return VERBS[event].done if change.person and event in VERBS else labels.label(labels.EVENTS, event)
 
 
 @register.filter

@@ -33,7 +33,7 @@ def on_batch(word):
     made, owned = ON_BATCHES[word]
 
     def body(it, caller):
-        return {"hash": it["hash"], "reason": WHY} if word in ("start", "agree") else {}
+        return {"hash": it["hash"], "reason": WHY} if word in ("start", "agree", "decline") else {}
 
     return Row(post=OPERATOR, about=partial(subjects.batch, **made), form=body, owned=owned)
 

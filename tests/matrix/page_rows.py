@@ -35,6 +35,7 @@ ON_ITEMS = {
 ON_BATCHES = {
     "start": ({}, True),
     "agree": ({"after": ("start_batch",), "verb": "verdict", "job_type": subjects.TWO_PERSON_TYPE}, False),
+    "decline": ({"after": ("start_batch",), "verb": "verdict", "job_type": subjects.TWO_PERSON_TYPE}, False),
     "pause": ({"after": ("start_batch",)}, False),
     "resume": ({"after": ("start_batch", "pause_batch")}, False),
     "cancel": ({"after": ("start_batch",)}, False),

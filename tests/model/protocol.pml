@@ -830,6 +830,7 @@ end:
     :: atomic { !suspended && row.state == quarantined ->
         if
         :: spare > 0 && row.spent - row.stamps < ceiling -> spare--; move(quarantined, approve, queued); let_go(row.stamps)
+        :: input_may_have_acted && effects != 0 && !can_be_asked -> move(quarantined, verdict, succeeded)
         :: ended_quarantined -> move(quarantined, reject, unknown)
         :: !ended_quarantined -> move(quarantined, reject, failed_terminal)
         :: ended_quarantined -> move(quarantined, replace, unknown); replace_it(two_have_to)

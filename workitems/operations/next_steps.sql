@@ -35,6 +35,7 @@ END $$;
 
 -- What standing_refusal says to each pair of an item and an action, in their order. An item's pairs stand together,
 -- and are left out after the first that is allowed. A call of standing_refusal for each would take four times as long.
+-- An action that a second approver has declined is allowed, but is no next step, so it gets the code `declined`.
 CREATE OR REPLACE FUNCTION fencewatch.first_refusals(of_items bytea[], of_verbs text[])
 RETURNS TABLE (op_digest bytea, because text)
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -54,6 +55,9 @@ BEGIN
         because := CASE WHEN is_suspended THEN 'suspended'
                         ELSE fencewatch.item_refusal(pair.verb, pair.states, pair.wrong_state, pair.item, is_attached)
                    END;
+        IF coalesce(because = 'verdict_needed', true) AND fencewatch.is_declined(pair.verb, pair.item) THEN
+            because := 'declined';
+        END IF;
         RETURN NEXT;
     END LOOP;
 END $$;

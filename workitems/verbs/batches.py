@@ -1,4 +1,4 @@
-"""The actions that control a batch: start, approve, pause, resume and cancel."""
+"""The actions that control a batch: start, agree, decline, pause, resume and cancel."""
 
 from fencewatch.workitems.verbs.row import Process, Verb
 
@@ -29,6 +29,16 @@ ON_BATCHES = (
         condition="The user may perform the batch's action on all its items, and did not start it.",
         command="agree to another user's batch, which starts it",
         reasons=("Checked it, and it is right",),
+        wakes=Process.KEEPERS,
+    ),
+    Verb(
+        code="decline_batch",
+        button="Decline",
+        does="ends the batch before it starts",
+        done="Declined",
+        effect="Ends a batch that waits for a second approver. Its items show the decline and its reason.",
+        condition="The user may perform the batch's action on all its items, and did not start it.",
+        command="decline another user's batch, with a reason",
         wakes=Process.KEEPERS,
     ),
     Verb(

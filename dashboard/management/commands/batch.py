@@ -20,6 +20,7 @@ from fencewatch.dashboard.management.caller import (
     UserCommand,
     exit_code,
 )
+from fencewatch.dashboard.management.item_output import decline_as_line
 from fencewatch.dashboard.management.list_options import add_filter_flags, filters_of, query_of
 from fencewatch.dashboard.services import batches, items
 from fencewatch.dashboard.services.batch_shapes import progress_as_json
@@ -112,6 +113,7 @@ class Command(UserCommand):
         if of.proof:
             word = verdict_word(of.given.get("verdict", ""))
             lines.append(f"  {word}: {of.proof}" if word else f"  {of.proof}")
+        lines += map(decline_as_line, found.declines)
         if of.stage in ("preview", "asked"):
             lines += [f"{part.count:>8,}  {will_be(part.key, of)}" for part in found.expected]
             lines += found.cautions
@@ -122,6 +124,7 @@ class Command(UserCommand):
         if pace := pace_words(found):
             lines.append(pace)
         if of.stage == "preview":
-            lines.append(f"Nothing has changed yet. Next: fencewatch batch start {batch} --reason …")
+            verdict = " --verdict did_not_happen --evidence …" if "verdict_needed" in (of.notes or ()) else ""
+            lines.append(f"Nothing has changed yet. Next: fencewatch batch start {batch}{verdict} --reason …")
         self.stdout.write("\n".join(lines))
         return 0

@@ -48,6 +48,7 @@ from fencewatch.workitems.operations.actions import ActionResult, ExpectedState
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.operations.perform import Inputs
 from fencewatch.workitems.queries.approvals.approval_requests import requests
+from fencewatch.workitems.queries.approvals.endings import declines_of
 from fencewatch.workitems.queries.common.offered import not_offered
 from fencewatch.workitems.queries.common.scope import SORTS
 from fencewatch.workitems.queries.work import find as finding
@@ -156,7 +157,12 @@ class Command(UserCommand):
 
     def _requests(self, options: dict[str, Any], caller: Caller) -> int:
         def read(person: Person) -> list[tuple[Any, str]]:
-            return [(request_as_json(request), request_as_line(request)) for request in requests(person.scope).waiting]
+            waiting = requests(person.scope).waiting
+            declines = declines_of([bytes.fromhex(one.full) for one in waiting])
+            return [
+                (request_as_json(one), request_as_line(one, declines.get(bytes.fromhex(one.full), ())))
+                for one in waiting
+            ]
 
         asked = [request for found in caller.query_each(read).values() for request in found]
         text = "\n".join(line for _, line in asked) or "There are no requests."

@@ -12,6 +12,7 @@ from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.workitems.db.current_database import shown_name
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.approvals.approval_requests import Request, RequestDecision, answers_to
+from fencewatch.workitems.queries.approvals.endings import Decline, declines_of
 from fencewatch.workitems.queries.common.cautions import Cautions, cautions_about, has_second_approver
 from fencewatch.workitems.queries.common.rows import Row, rows_of
 from fencewatch.workitems.verbs import VERBS
@@ -30,6 +31,7 @@ class Card:
     forms: tuple[ActionForm, ...]
     reveal: ActionForm | None
     cautions: Cautions
+    declines: Sequence[Decline]  # of earlier requests and batches
     lacks_approver: bool  # it is the user's own request, and nobody could agree to it
 
     @property
@@ -45,7 +47,7 @@ def cards_of(waiting: Sequence[Request], *, user_id: int, at: datetime.datetime)
     """Return a card for each request, as of the database time `at`."""
     items = {row.full: row for row in rows_of([bytes.fromhex(one.full) for one in waiting], at=at)}
     answers, cautions = answers_to(waiting), cautions_about([row.digest for row in items.values()])
-    has_approver = cache(has_second_approver)
+    declines, has_approver = declines_of([row.digest for row in items.values()]), cache(has_second_approver)
     return [
         Card(
             request=one,
@@ -56,6 +58,7 @@ def cards_of(waiting: Sequence[Request], *, user_id: int, at: datetime.datetime)
             forms=tuple(_decision_form(one, decision, user_id) for decision in _decisions(one)),
             reveal=_reveal_form(one, user_id) if one.is_yours_to_decide else None,
             cautions=cautions.get(bytes.fromhex(one.full), Cautions()),
+            declines=declines.get(bytes.fromhex(one.full), ()),
             lacks_approver=one.refusal == "own_request"
             and not has_approver(one.verb, tenant=one.tenant_digest, job_type=one.job_type),
         )

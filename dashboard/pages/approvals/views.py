@@ -55,6 +55,8 @@ def decide(request: Any, decision: str) -> HttpResponse:
         context, _ = _context(request, tried=(of, decision), answer=answer, given=texts)
         forms = [form for part in ("yours", "asked") for card in context[part] for form in card.forms]
         context |= refusal_context(decision, answer)
+        if answer.outcome == "changed":
+            context["change"] = next((one.change for one in context["decided"] if one.request_id == request_id), None)
         context |= {"typed": text_to_copy(texts, forms), "live_url": reverse("requests")}
         return page(request, "approvals/requests", context, status=status_of(answer))
 
@@ -82,7 +84,8 @@ def _context(
     did = form_done(request, verb__in=approvals.DECISIONS)
     did_item = next(iter(rows_of([bytes(did.op_digest)], at=found.at)), None) if did and did.op_digest else None
     people = [did_item.facts.held_by if did_item else None]
-    people += [person for each in (*found.waiting, *found.decided) for person in (each.requested_by, each.ended_by)]
+    people += [person for each in (*found.waiting, *found.decided) for person in each.people]
+    people += [decline.person for one in cards.values() for decline in one.declines]
     batches = asked()
     erasures, rules = erasures_asked(), rule_requests()
     people += [one.requested_by for one in rules] + [one.cautions.exit_confirmed_by for one in cards.values()]
@@ -103,7 +106,7 @@ def _context(
         "did_item": did_item,
     }
     others = [batch.batch_id for batch in batches], [one.erasure_id for one in erasures], [one.entry for one in rules]
-    return context, stamp_of(found.at, found.stamp, *others, [one.cautions for one in cards.values()])
+    return context, stamp_of(found.at, found.stamp, *others, [(one.cautions, one.declines) for one in cards.values()])
 
 
 @require_safe

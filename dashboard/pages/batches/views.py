@@ -33,6 +33,7 @@ from fencewatch.workitems.identifiers import fence_cell
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.queries.approvals.approval_rules import rule_status
+from fencewatch.workitems.queries.approvals.endings import declines_about
 from fencewatch.workitems.queries.batches import batches
 from fencewatch.workitems.queries.batches.batch_outcomes import (
     OUTCOMES,
@@ -59,7 +60,7 @@ OUTCOME_FILTERS = {f"outcome-{outcome}": outcome for outcome in OUTCOMES}  # by 
 # The actions offered at each stage of a batch.
 BUTTONS = {
     "preview": ("start_batch",),
-    "asked": ("agree_to_batch", "cancel_batch"),
+    "asked": ("agree_to_batch", "decline_batch", "cancel_batch"),
     "running": ("pause_batch", "cancel_batch"),
     "paused": ("resume_batch", "cancel_batch"),
     "stopped": ("resume_batch", "cancel_batch"),
@@ -242,6 +243,10 @@ def _context(
     is_ready = of.stage == "preview" and not found.unexamined and of.chosen_by.get("by") != "file"
     then = batches.follow_ups_of(of) if is_ready else {}
 
+    is_mine = of.made_by == request.person.user_id
+    buttons = [one for one in BUTTONS.get(of.stage, ()) if is_mine or (of.stage, one) != ("asked", "cancel_batch")]
+    declines = [] if is_poll(request) else declines_about(of)  # they stand outside the live region
+
     def form_for(verb: str) -> ActionForm:
         form = ActionForm(
             verb=VERBS[verb],
@@ -261,15 +266,16 @@ def _context(
         "stuck": next(iter(stuck_batches(of.batch_id)), None) if can_be_stuck else None,
         "at": found.at,
         "verb": VERBS[of.verb],
-        "forms": {verb: form_for(verb) for verb in BUTTONS.get(of.stage, ())},
+        "forms": {verb: form_for(verb) for verb in buttons},
+        "declines": declines,
         "hash": items_hash,
         "asks_exit": lambda: worker_exit.is_asked_for_batch(request, of, then="redrive"),
         "follow_ups": then,
         "may_be_harmless": _may_be_harmless(of),
         "may_be_alive": batches.may_have_live_worker(of),
-        "lacking_approver": _lacking_approver(of, then) if of.made_by == request.person.user_id else (),
-        "names": names_of((of.made_by, of.agreed_by)),
-        "is_mine": of.made_by == request.person.user_id,
+        "lacking_approver": _lacking_approver(of, then) if is_mine else (),
+        "names": names_of((of.made_by, of.agreed_by, *(one.person for one in declines))),
+        "is_mine": is_mine,
         "many_tenants": request.person.sees_all or len(request.person.tenants) > 1,
         "members": [(member, ends.get(member.place)) for member in members],
         "doubles": doubles_in([of]).get(of.batch_id, 0) if of.started_at else 0,

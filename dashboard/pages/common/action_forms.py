@@ -41,9 +41,7 @@ _VERDICT_WITHOUT_LOOKUP = replace(
     ),
 )
 _RUN_ELSEWHERE = replace(VERBS["run_elsewhere"], button=VERBS["run_elsewhere"].submit)
-_VERDICT_ON_QUARANTINED = replace(
-    _VERDICT_WITHOUT_LOOKUP, does="records whether it acted before it was quarantined"
-)
+_VERDICT_ON_QUARANTINED = replace(_VERDICT_WITHOUT_LOOKUP, does="records whether it acted before it was quarantined")
 REVEAL_ALL = replace(VERBS["reveal"], does="shows its ids, error and payload, and logs that you saw them")
 
 

@@ -69,6 +69,8 @@ def button_for(cause: Waiting, verb: str, allowed: Container[str]) -> Button | N
     """
     if verb == "reconcile" and cause.verb in allowed and _asks_first(cause):
         verb = cause.verb
+    if verb == "verdict" and cause.state == State.QUARANTINED:
+        verb = "approve"  # a batch of approvals takes the verdict too
     if verb == "redrive" and verb in allowed and _asks_first(cause):
         return Button(cause=cause, verb="redrive", label=RECONCILE_AND_RUN)
     if verb not in allowed:

@@ -148,4 +148,5 @@ def _user_ids(item: Item) -> list[int | None]:
     people = [item.facts.held_by, *(line.event.by for line in item.lines)] + [run.started_by for run in item.runs]
     people += [item.double.closed_by] if item.double else []
     people += [item.payload_check.started_by] if item.payload_check else []
-    return people + [person for request in item.requests for person in (request.requested_by, request.ended_by)]
+    people += [decline.person for decline in item.declines]
+    return people + [person for request in item.requests for person in request.people]

@@ -72,11 +72,13 @@ def test_the_guide_leads_from_one_user_to_an_approved_payload_that_runs_once(que
     assert [name in cleo.text("/work/") for name in ("South Toys", "tn_")] == [False, False]
     assert cleo.client.get(folder.page(south)).status_code == 404
     assert ("North Books" in ben.text("/work/"), "South Toys" in ben.text("/work/")) == (True, True)
-    assert [bool(ben.form(folder.page(job), "approve")) for job in (north, south)] == [False, True]
+    assert [bool(ben.form(folder.page(job), "reject")) for job in (north, south)] == [False, True]
 
     item = link(cleo, link(cleo, "/inbox/", '/inbox/items/[^"]+'), "/work/[0-9a-f]{64}/")
     assert (item, "North Books" in cleo.text(item)) == (folder.page(north), True)
-    assert cleo.send(cleo.form(item, "approve")).status_code == 303
+    assert cleo.form(item, "approve") is None
+    folder.let_settle()
+    assert cleo.send(cleo.form(item, "verdict"), verdict="did_not_happen+approve").status_code == 303
     assert queue.of(north, "state") == "failed"
     assert dan.send(dan.form("/requests/", "agree")).status_code == 303
     wait_until(lambda: queue.of(north, "state") == "completed", what="the worker has run the job")

@@ -126,7 +126,7 @@ def test_a_batch_of_approvals_starts_only_with_the_verdict_and_records_it_for_ea
 def test_a_batch_that_was_asked_for_without_the_verdict_approves_nothing(queue, attach) -> None:
     attached, (job,) = quarantined(queue, attach)
     attached.let_settle()
-    assert attached.ada and attached.ben
+    assert all((attached.ada, attached.ben))
     batch = batches.preview(attached.people["ada"], "approve", [attached.digest(job)])
     batches.start(attached.people["ada"], batch, verdict="did_not_happen", evidence=WHY)
     attached.ours.execute("UPDATE batch SET given = '{}', proof = ''")  # as at the upgrade

@@ -12,6 +12,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import ActionToken, SecondPersonRequest, Tenant, WorkItem
+from fencewatch.workitems.queries.approvals.endings import Change, changes_since
 from fencewatch.workitems.queries.common.payload_hashes import with_visible_hashes
 from fencewatch.workitems.queries.common.reading import database_clock, last_value, select, stamp_of
 from fencewatch.workitems.queries.common.scope import Scope
@@ -51,6 +52,12 @@ class Request:
     ended_why: str | None
     status: str  # waits, void (requester lost permission), expired, overtaken, agreed, declined, withdrawn
     refusal: str | None
+    change: Change | None = None  # what has overtaken it
+
+    @property
+    def people(self) -> tuple[int | None, ...]:
+        """The users whom a page names with this request."""
+        return (self.requested_by, self.ended_by, self.change.person if self.change else None)
 
     @property
     def waits(self) -> bool:
@@ -195,8 +202,9 @@ def _requests(found: Sequence[SecondPersonRequest], *, at: datetime.datetime) ->
     sql = "SELECT r, fencewatch.bars_from_deciding(r) FROM unnest(%(requests)s::uuid[]) r"
     refusal = dict(fetch_all(sql, {"requests": [row.request_id for row in not_ended]}, using=DASHBOARD))
     visible = with_visible_hashes({(bytes(row.tenant_digest), row.job_type) for row in found})
-    built = (_request(row, present.get(bytes(row.op_digest)), refusal.get(row.request_id), at) for row in found)
-    return tuple(replace(one, may_see_hash=(one.tenant_digest, one.job_type) in visible) for one in built)
+    built = [_request(row, present.get(bytes(row.op_digest)), refusal.get(row.request_id), at) for row in found]
+    changes = changes_since([one.request_id for one in built if one.status == "overtaken"])
+    return tuple(replace(one, change=changes.get(one.request_id), may_see_hash=(one.tenant_digest, one.job_type) in visible) for one in built)
 
 
 def _request(
@@ -209,9 +217,10 @@ def _request(
         status = "expired" if row.expires_at <= at else "overtaken" if changed else "waits"
         if status == "waits" and refusal == "requester_may_no_longer":
             status = "void"
-    plain = set(Request.__dataclass_fields__) - {"full", "short", "payload_hash", "tenant_digest", "status", "refusal"}
+    derived = {"full", "short", "payload_hash", "tenant_digest", "status", "refusal", "change", "may_see_hash"}
+    plain = set(Request.__dataclass_fields__) - derived
     return Request(
-        **{name: getattr(row, name) for name in plain - {"may_see_hash"}},
+        **{name: getattr(row, name) for name in plain},
         full=full(bytes(row.op_digest)),
         short=show(bytes(row.op_digest)),
         tenant_digest=bytes(row.tenant_digest),
