@@ -9,6 +9,7 @@ from typing import Annotated, Any, NotRequired, TypedDict
 from pydantic import Field
 
 from fencewatch.compat.commands import condition
+from fencewatch.dashboard.services.ending_shapes import Change, Decline, change_as_json, decline_as_json
 from fencewatch.dashboard.services.json_types import Digest, Fence, Time
 from fencewatch.workitems.operations.actions import Offer
 from fencewatch.workitems.queries.approvals.approval_requests import Request
@@ -105,6 +106,7 @@ class ApprovalRequest(TypedDict):
     yours: Annotated[bool, Field(description="True if the caller may decide it now.")]
     refusal: str | None
     status: str
+    outdated_by: Change | None
 
 
 class Availability(TypedDict):
@@ -174,6 +176,7 @@ class Item(ItemSummary, OfMirror):
     replaced_by: Digest | None
     replaces: Digest | None
     requests: list[ApprovalRequest]
+    declines: list[Decline]
     events: list[Event]
     older_events: Annotated[
         int | None, Field(description="If there may be older events: the `before` that reads them.")
@@ -224,6 +227,7 @@ def request_as_json(request: Request) -> ApprovalRequest:
         "yours": request.is_yours_to_decide,
         "refusal": request.refusal,
         "status": request.status,
+        "outdated_by": change_as_json(request.change) if request.change else None,
     }
 
 
@@ -270,6 +274,7 @@ def item_as_json(item: StoredItem, offers: Sequence[Offer], status: mirror.Statu
         "replaced_by": item.replaced_by or None,
         "replaces": item.replaces or None,
         "requests": [request_as_json(request) for request in item.requests],
+        "declines": [decline_as_json(decline) for decline in item.declines],
         "events": [
             {
                 "at": event.at.isoformat(),

@@ -252,7 +252,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                     THEN CASE press.verb WHEN 'start_batch' THEN 'reason_names_the_item'
                                          ELSE 'evidence_names_the_item' END
                     WHEN fencewatch.names_an_item(press.given ->> 'outcome_code') THEN 'outcome_code_unfit' END)
-      FROM (SELECT CASE WHEN press.verb IN ('start_batch', 'agree_to_batch') THEN fencewatch.items_of_batch(press.batch)
+      FROM (SELECT CASE WHEN press.verb IN ('start_batch', 'agree_to_batch', 'decline_batch')
+                        THEN fencewatch.items_of_batch(press.batch)
                         WHEN press.verb = 'acknowledge'
                         THEN ARRAY(SELECT s.op_digest FROM fencewatch.seen_alarms(press) s)
                         ELSE ARRAY[press.item] END

@@ -15,6 +15,7 @@ ACTIONS: Mapping[str, str] = {code: verb.button for code, verb in VERBS.items()}
     "withdraw": "Withdraw request",
     "start_batch": "Start batch",
     "agree_to_batch": "Agree to batch",
+    "decline_batch": "Decline batch",
     "pause_batch": "Pause batch",
     "resume_batch": "Resume batch",
     "hold": "Pause job type",

@@ -135,6 +135,7 @@ FILES = (
     "queries/common/denials.sql",
     "queries/common/cautions.sql",
     "operations/open_requests.sql",
+    "operations/request_endings.sql",
     "features/accounts/rule_changes.sql",
     "features/accounts/team_shortfalls.sql",
     "operations/refusals.sql",

@@ -20,7 +20,7 @@ _PRESETS = (
         label="Second approvals",
         meaning="Decisions that needed two people, and the requests for them",
         condition="(e.second_person IS NOT NULL OR {})".format(
-            _any_of("request", "agree", "decline", "agree_to_batch", "rule_request")
+            _any_of("request", "agree", "decline", "agree_to_batch", "decline_batch", "rule_request")
         ),
     ),
     Kind(

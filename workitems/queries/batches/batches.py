@@ -12,6 +12,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import Batch, BatchItem, JobType, Tenant
+from fencewatch.workitems.queries.approvals.endings import Decline
 from fencewatch.workitems.queries.batches.visible_filter import with_visible_filter
 from fencewatch.workitems.queries.common.cautions import CHANGED, STANDS_IN
 from fencewatch.workitems.queries.common.job_facts import JobFacts, facts_of, registered_types
@@ -81,6 +82,7 @@ class Progress:
     became: tuple[Part, ...]  # by result
     cautions: tuple[str, ...] = ()  # warnings about this action from the items' job types and states
     rate: float | None = None  # items a second in the last RATE_WINDOW. None if too few have had their turn to tell
+    declines: Sequence[Decline] = ()  # only where they were asked for, as they take a look at each item
 
     @property
     def unexamined(self) -> int:

@@ -13,6 +13,7 @@ from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import Batch, WorkItem
 from fencewatch.workitems.queries.approvals.approval_requests import Request, requests_of
+from fencewatch.workitems.queries.approvals.endings import Decline, declines_of
 from fencewatch.workitems.queries.batches.batches import waiting_batch
 from fencewatch.workitems.queries.common.cautions import Cautions, cautions_about
 from fencewatch.workitems.queries.common.payload_checks import CheckRun, newest_check, waits_for_producer
@@ -85,6 +86,7 @@ class Item(Row):
     next_ask: NextReconcile | None = None  # None if no automatic reconcile is scheduled
     payload_check: CheckRun | None = None  # the latest one
     requests: tuple[Request, ...] = ()  # approval requests, newest first
+    declines: Sequence[Decline] = ()  # those that still stand, newest first
     replaced_by: str = ""  # digest of the operation that replaced this one, or empty
     replaces: str = ""  # digest of the operation that this one replaced, or empty
     twin_of: Row | None = None  # for a suspected duplicate, the earlier item with the same payload
@@ -189,6 +191,7 @@ class Item(Row):
             self.step,
             self.shares_identity,
             self.cautions,
+            self.declines,
             self.facts.approval_rule,
         )
         what = (self.digest, self.state, newest, self.effect_at, self.outcome_code, self.replaced_by, self.revision)
@@ -380,6 +383,7 @@ def _details(row: Row, silent: Sequence[str], *, is_rejected: bool, at: datetime
         "next_ask": None if due_at is None else NextReconcile(due_at=due_at, number=number, at_most=at_most),
         "payload_check": newest_check(found, at=at) if is_rejected or waits_for_producer(found) else None,
         "requests": requests_of(found, at=at),
+        "declines": declines_of([row.digest]).get(row.digest, ()),
         "replaced_by": replaced_by,
         "replaces": replaces,
         "twin_of": row_of(first_twin) if first_twin else None,

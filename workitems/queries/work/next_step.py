@@ -30,6 +30,7 @@ WAITS = {
     "code": "Wait for its job’s code",
     "key_record": "Wait for a new key record",
     "second_approver": "Wait for a second approver",
+    "declined": "Discuss the decline",
     "lookup": "Wait for the lookup",
     "payload_check": "Wait for the payload check",
     "settle_time": "Wait for the settle time",
@@ -47,6 +48,7 @@ WAITS = {
 _WAIT_FOR = {
     "reconcile_runs": "lookup",
     "check_runs": "payload_check",
+    "declined": "declined",
     "not_settled": "settle_time",
     "lease_not_expired": "lease",
     "unconfirmed": "confirmation",
