@@ -31,7 +31,7 @@ def row_as_line(row: Row, status: Status | None = None) -> str:
 
 def decline_as_line(decline: Decline) -> str:
     """Format a second approver's decline as a single line."""
-    items = f" for {decline.items:,} of these items" if decline.items else ""
+    items = f" for {'at least ' * decline.is_cut}{decline.items:,} of these items" if decline.items else ""
     return f"A second approver declined {decline.verb}{items}{f': {decline.why}' if decline.why else '.'}"
 
 

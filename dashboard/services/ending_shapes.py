@@ -17,6 +17,7 @@ class Decline(TypedDict):
     why: Annotated[str | None, Field(description="Null if it was erased, or the caller does not see its batch.")]
     batch: Annotated[str | None, Field(description="The declined batch, if the caller sees it.")]
     items: Annotated[int | None, Field(description="In a later batch: how many of its items this concerns.")]
+    is_cut: Annotated[bool, Field(description="True if it may concern more items.")]
 
 
 class Change(TypedDict):
@@ -40,6 +41,7 @@ def decline_as_json(decline: endings.Decline) -> Decline:
         "why": decline.why,
         "batch": str(decline.batch_id) if decline.batch_id else None,
         "items": decline.items,
+        "is_cut": decline.is_cut,
     }
 
 

@@ -154,6 +154,14 @@ def age_items(superuser: Any, *, seconds: int) -> None:
         )
 
 
+def rule_out(superuser: Any, person: Any, tenant_id: str, operation_id: str = "op-1") -> None:
+    """Let the settle time pass, and record that a quarantined item did not happen."""
+    age_items(superuser, seconds=3600)
+    digest = row(tenant_id, operation_id)["op_digest"]
+    answer = act(person, "verdict", digest, seen(tenant_id, operation_id), verdict="did_not_happen")
+    assert answer.outcome == "applied", answer
+
+
 def audit_entries(superuser: Any, verb: str) -> list[tuple[Any, ...]]:
     """The audit entries of a verb, oldest first: actor, verb, outcome, reason of a refusal, states, person's reason."""
     payload_hash = superuser.execute(

@@ -83,12 +83,13 @@ class Attached:
         while self.sync.counting.is_under_way:
             self.sync.count_finished(self.mirror)
 
-    def let_settle(self, *, by: str = "2 hours") -> None:
+    def let_settle(self, *, by: str = "2 hours", only: str | None = None) -> None:
         """Move leases and `updated_at` in the mirror back, by default so far that the settle time has passed."""
+        moved, given = "- %s::interval WHERE operation_id = coalesce(%s, operation_id)", [by, only]
         with self.ours.transaction():
-            self.ours.execute("UPDATE mirrored_row SET lease_until = lease_until - %s::interval", [by])
+            self.ours.execute(f"UPDATE mirrored_row SET lease_until = lease_until {moved}", given)
             self.ours.execute("SET LOCAL ROLE fencewatch_owner; SET LOCAL fencewatch.syncs = 'on'")
-            self.ours.execute("UPDATE work_item SET updated_at = updated_at - %s::interval", [by])
+            self.ours.execute(f"UPDATE work_item SET updated_at = updated_at {moved}", given)
 
     def recover(self) -> None:
         recovery.settle(self.mirror, self.source)
@@ -190,6 +191,12 @@ class Attached:
 
     def deny(self, operation: str) -> None:
         self.act(operation, "verdict", verdict="did_not_happen", evidence="no such payment on the statement")
+
+    def rule_out(self, *operations: str) -> None:
+        """Let the settle time of these quarantined jobs pass, and record that they did not happen."""
+        for operation in operations:
+            self.let_settle(only=operation)
+            self.deny(operation)
 
     def redrive(self, *operations: str) -> None:
         """Let the settle time pass, record that these did not happen, and run them again."""

@@ -22,6 +22,7 @@ CHANGE_OF_HOLDER = {
     "heartbeat": "progress = progress + 1",
 }
 OUTCOME = "outcome_code = 'tried', max_attempts = greatest(max_attempts, attempts + 1)"
+WITHOUT_LOOKUP = "foreign_claimed = true, stamping_fence = NULL, outcome_code = 'ruled_out'"
 PEOPLE = (
     "revoke",
     "reconcile",
@@ -58,6 +59,7 @@ SITUATIONS = (
     (State.QUARANTINED, ""),
     (State.QUARANTINED, "outcome_code = 'paid'"),
     (State.QUARANTINED, BEGUN),
+    (State.QUARANTINED, WITHOUT_LOOKUP),
     (State.FAILED_TERMINAL, ""),
     (State.FAILED_TERMINAL, "outcome_code = 'attempts_used_up', max_attempts = 1"),
     (State.SUCCEEDED, ""),
@@ -147,7 +149,8 @@ def all_changes() -> Iterator[tuple[str, str, str, str]]:
 def make_items(superuser: Any, tenant: str) -> list[str]:
     """Make an item for each situation, with the reconcile's answer and the payload check that people's verbs need."""
     for number, (state, columns) in enumerate(SITUATIONS):
-        job_type = add_job_type(f"test.{number}", settle_seconds=0, redrive_failed=True)
+        lookup = {"reconciles": False, "no_reconciler_because": "it has none"} if columns == WITHOUT_LOOKUP else {}
+        job_type = add_job_type(f"test.{number}", settle_seconds=0, redrive_failed=True, **lookup)
         make_item(state, tenant, f"op-{number}", job_type=job_type)
         with guard_off(superuser):
             superuser.execute(f"UPDATE work_item SET {columns or 'progress = 0'} WHERE operation_id = 'op-{number}'")
@@ -157,7 +160,7 @@ def make_items(superuser: Any, tenant: str) -> list[str]:
         " SELECT tenant_id, operation_id, item_id, tenant_digest, job_type, fence, 'host/9/rec', now(),"
         " now(), now(), 'answered', CASE WHEN outcome_code IN ('paid', 'declined') THEN outcome_code END,"
         " CASE outcome_code WHEN 'paid' THEN 'happened' ELSE 'did_not_happen' END FROM work_item"
-        " WHERE state = 'unknown' OR outcome_code = 'paid'"
+        " WHERE state = 'unknown' OR outcome_code IN ('paid', 'ruled_out')"
     )
     superuser.execute(
         "INSERT INTO work_event (item_id, tenant_digest, verb, state_after, fence, attempts)"

@@ -15,6 +15,7 @@ from tests.factories.actions import (
     answer_waiting_run,
     audit_entries,
     check_payload_now,
+    rule_out,
     seen,
 )
 from tests.factories.failovers import redefine
@@ -81,6 +82,10 @@ def test_two_persons_approve_a_payload_that_nobody_can_check(foreign, superuser,
         superuser.execute("UPDATE work_item SET attempts = 5")
     assert checks_started() == 0
     assert act(pia, "check", digest, seen(tenant)).because == "payload_unread"
+    assert act(pia, "approve", digest, seen(tenant)).because == "not_settled"
+    age_items(superuser, seconds=3600)
+    assert act(pia, "approve", digest, seen(tenant)).because == "verdict_needed"
+    rule_out(superuser, pia, tenant)
     assert act(pia, "approve", digest, seen(tenant)).because == "second_person_needed"
     request = request_verb(pia, "approve", tenant)
     assert decide(pia, request).because == "own_request"
@@ -91,6 +96,7 @@ def test_two_persons_approve_a_payload_that_nobody_can_check(foreign, superuser,
 @pytest.mark.parametrize("change", ["fence = fence + 1", "payload_hash = '\\x02'"])
 def test_such_an_approval_is_bound_to_fence_and_hash(foreign, superuser, tenant, pia, paul, change):
     quarantined_by(foreign, tenant)
+    rule_out(superuser, pia, tenant)
     request = request_verb(pia, "approve", tenant)
     with guard_off(superuser):
         superuser.execute(f"UPDATE work_item SET {change}")
@@ -107,6 +113,7 @@ def test_a_checked_payload_is_never_approved_by_itself(foreign, superuser, tenan
     assert answer_check(job_type="payouts")
     assert (checks_started(), row(tenant)["state"]) == (0, "quarantined")
     assert act(pia, "replace", digest, seen(tenant)).because == "foreign_payloads"
+    rule_out(superuser, pia, tenant)
     assert decide(paul, request_verb(pia, "approve", tenant)).outcome == "applied"
 
 
@@ -303,7 +310,20 @@ def test_a_clean_check_does_not_let_one_person_repeat_an_earlier_attempt(foreign
     let_leases_run_out(superuser)
     digest = quarantined_by(foreign, tenant)
     check_payload_now(pia, digest, tenant, job_type="payouts")
+    rule_out(superuser, pia, tenant)
     assert act(pia, "approve", digest, seen(tenant)).because == "second_person_needed"
+
+
+@pytest.mark.parametrize("target", [{}, {"target": "B"}, DROPS_REPEATS])
+def test_a_verdict_on_a_quarantined_item_comes_after_its_lookup(foreign, superuser, tenant, pia, paul, target):
+    declare(LOOK_UP | target)
+    digest = quarantined_by(foreign, tenant)
+    age_items(superuser, seconds=3600)
+    assert act(pia, "verdict", digest, seen(tenant), verdict="did_not_happen").because == "approval_asks"
+    request = request_verb(pia, "approve", tenant)
+    assert decide(paul, request).because == "lookup_unclear"
+    rule_out(superuser, pia, tenant)
+    assert decide(paul, request).state_now == "queued"
 
 
 def let_hours_pass(superuser, hours):

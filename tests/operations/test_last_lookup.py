@@ -9,7 +9,7 @@ from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.operations import approvals, last_check, last_lookup
 from fencewatch.workitems.states import State
-from tests.factories.actions import act, act_on, age_items, answer_waiting_run, check_payload_now, seen
+from tests.factories.actions import act, act_on, age_items, answer_waiting_run, check_payload_now, rule_out, seen
 from tests.factories.items import add_job_type, claim_one, guard_off, make_item, parked, row
 from tests.factories.late_outcomes import deny
 from tests.factories.people import add_person, signed_in
@@ -200,6 +200,7 @@ def test_the_wait_for_a_last_payload_check_leaves_no_audit_entry(foreign, tenant
     declare({"reads_payloads": True})
     digest, pia = quarantined_by(foreign, tenants[0]), add_person("pia", tenants[0], role="approver")
     check_payload_now(pia, digest, tenants[0], job_type="payouts")
+    rule_out(superuser, pia, tenants[0])
     request, entries = request_verb(pia, "approve", tenants[0]), "SELECT FROM audit_entry WHERE outcome <> 'applied'"
     with operator_context(add_person("pit", tenants[0], role="approver").pk, writes=True):
         last_check.ask_for()

@@ -19,7 +19,8 @@ ENDED = {State.SUCCEEDED, State.FAILED_TERMINAL}
 
 def expected(verb: str, state: State, role: str) -> tuple[str, str | None]:
     """Outcome and reason that follow from the role's rights and the state machine."""
-    if verb not in RIGHTS.get(role, set()):
+    is_verdict_of_approver = (verb, state, role) == ("verdict", State.QUARANTINED, "approver")
+    if verb not in RIGHTS.get(role, set()) and not is_verdict_of_approver:
         return "refused", "not_permitted"
     if verb == "reveal":
         return "applied", None

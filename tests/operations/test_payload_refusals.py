@@ -3,7 +3,7 @@
 import pytest
 
 from fencewatch.workitems.states import State
-from tests.factories.actions import act, act_on, check_payload_now, seen
+from tests.factories.actions import act, act_on, check_payload_now, rule_out, seen
 from tests.factories.archive import archive_items
 from tests.factories.items import add_job_type, enqueue, guard_off, make_item
 from tests.factories.plain_worker import declare, quarantined_by, swept
@@ -20,6 +20,7 @@ def test_replacing_a_foreign_row_is_refused_for_its_state_first(pia, tenants, fo
 def test_an_unread_payload_is_approved_only_below_the_ceiling(pia, tenants, foreign, superuser, left, code):
     declare({})
     digest = quarantined_by(foreign, tenants[0])
+    rule_out(superuser, pia, tenants[0])
     with guard_off(superuser):
         superuser.execute(
             "UPDATE work_item SET attempts = t.attempts_ceiling - %s FROM job_type t WHERE t.name = job_type", [left]

@@ -28,6 +28,7 @@ from tests.factories.actions import (
     answer_waiting_run,
     check_payload_now,
     reconcile_with,
+    rule_out,
     seen,
 )
 from tests.factories.items import add_job_type, claim_one, enqueue, guard_off, make_item, row
@@ -324,6 +325,8 @@ def test_a_replacement_that_may_repeat_an_effect_needs_two_persons(tenants: tupl
             cursor.execute("UPDATE work_item SET state = 'quarantined' WHERE state = 'claimed'")
         finally:
             cursor.execute("SELECT set_config('fencewatch.worker', 'stamps', false)")
+    assert act(pia, "replace", made.op_digest, seen(tenants[0])).because == "verdict_needed"
+    rule_out(superuser, pia, tenants[0])
     answer = act(pia, "replace", made.op_digest, seen(tenants[0]))
     assert (answer.outcome, answer.because) == ("refused", "second_person_needed")
     request_id = send_request(

@@ -25,8 +25,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(i.op_digest))
 $$;
 
--- Process one item: perform the action against the snapshotted state and fence, or first the reconcile, check or verdict
--- that it needs, unless one is already running. Returns false if the item is locked, and must be tried again.
+-- Process one item: perform the action against the snapshotted state and fence, or first the reconcile, check or
+-- verdict that it needs, unless one is already running. Returns false if the item is locked, and must be tried again.
 CREATE OR REPLACE FUNCTION fencewatch.process_item(b fencewatch.batch, i fencewatch.batch_item) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

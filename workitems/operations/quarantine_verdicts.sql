@@ -7,7 +7,8 @@
 CREATE OR REPLACE FUNCTION fencewatch.is_in_doubt(w fencewatch.work_item, t fencewatch.job_type) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN (fencewatch.input_may_have_acted(w, t)
+    RETURN (w.state = 'quarantined'
+            AND (fencewatch.input_may_have_acted(w, t) OR fencewatch.is_foreign(t.name) AND fencewatch.is_begun(w))
             AND NOT (t.declared_at IS NOT NULL AND t.target = 'A')
             AND NOT fencewatch.is_safe_to_repeat(w.op_digest)) IS TRUE;
 END $$;
@@ -72,6 +73,10 @@ BEGIN
         RETURN;
     END IF;
     PERFORM fencewatch.keep_verdict(press.item, press.person, 'did_not_happen');
+    -- A verdict's fence normally tells that it was given after the last failover. This fence may be older.
+    UPDATE fencewatch.reconcile_run r SET evidence = jsonb_build_object('timeline', fencewatch.timeline())
+     WHERE r.run_id = (SELECT max(v.run_id) FROM fencewatch.reconcile_run v WHERE v.item_id = w.item_id)
+       AND r.by_person AND (w.fence >> 32) - w.timeline_shift <> fencewatch.timeline();
     INSERT INTO fencewatch.work_event (
         item_id, tenant_digest, verb, state_before, state_after, fence, attempts, outcome_code, detail, job_type, part)
     VALUES (w.item_id, w.tenant_digest, 'verdict', w.state, w.state, w.fence, w.attempts, w.outcome_code,

@@ -66,23 +66,43 @@ CREATE OR REPLACE FUNCTION fencewatch.declines_of(of_items bytea[])
 RETURNS TABLE (op_digest bytea, verb text, person bigint, at timestamptz, why text, batch_id uuid)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     SELECT w.op_digest, d.*
-      FROM fencewatch.work_item w, LATERAL (SELECT * FROM fencewatch.standing_declines(w.item_id, w.op_digest) OFFSET 0) d
+      FROM fencewatch.work_item w
+     CROSS JOIN LATERAL (SELECT * FROM fencewatch.standing_declines(w.item_id, w.op_digest) OFFSET 0) d
      WHERE w.ctid = ANY ((SELECT fencewatch.places_of(of_items))::tid[]) AND w.state <> 'succeeded' AND NOT w.closed
 $$;
 
 -- For a batch that the user sees: its own decline, or before it runs the standing declines of its items, each with
--- their number. The batch's own has no number.
+-- their number. Declines are rare, so the search starts from them. It looks at 1,000 items of each declined batch, and
+-- at as many with a declined request; `is_cut` says that there may be more.
 CREATE OR REPLACE FUNCTION fencewatch.declines_about(of_batch uuid)
-RETURNS TABLE (verb text, person bigint, at timestamptz, why text, batch_id uuid, items bigint)
+RETURNS TABLE (verb text, person bigint, at timestamptz, why text, batch_id uuid, items bigint, is_cut boolean)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-    SELECT d.*, NULL::bigint FROM fencewatch.decline_of_batch(of_batch) d WHERE d.batch_id IS NOT NULL
+    WITH declined (digests) AS (
+        SELECT ARRAY(SELECT r.op_digest FROM fencewatch.second_person_request r WHERE r.ended_as = 'declined')
+         UNION ALL
+        SELECT ARRAY(SELECT o.op_digest FROM fencewatch.batch_item o WHERE o.batch_id = b.batch_id)
+          FROM fencewatch.batch b
+         WHERE 'declined' = ANY (b.notes)
+           AND b.tenants && (SELECT q.tenants FROM fencewatch.batch q WHERE q.batch_id = of_batch)),
+    concerned AS MATERIALIZED (
+        SELECT DISTINCT i.item_id, i.op_digest
+          FROM declined d
+         CROSS JOIN LATERAL (SELECT n.item_id, n.op_digest
+                               FROM unnest(d.digests) u (digest)
+                              -- The batch's rows are new to the planner. LIMIT makes it find each by its key.
+                              CROSS JOIN LATERAL (SELECT * FROM fencewatch.batch_item k
+                                                   WHERE k.batch_id = of_batch AND k.op_digest = u.digest LIMIT 1) n
+                              WHERE n.result = 'waiting'
+                              LIMIT 1000) i
+         WHERE EXISTS (SELECT FROM fencewatch.batch b
+                        WHERE b.batch_id = of_batch AND b.stage IN ('preview', 'asked')
+                          AND (fencewatch.context_sees_all() OR b.tenants <@ fencewatch.context_tenants())))
+    SELECT d.*, NULL::bigint, false FROM fencewatch.decline_of_batch(of_batch) d WHERE d.batch_id IS NOT NULL
      UNION ALL
-    SELECT d.verb, d.person, max(d.at), d.why, d.batch_id, count(DISTINCT i.item_id)
-      FROM fencewatch.batch b
-      JOIN fencewatch.batch_item i ON i.batch_id = b.batch_id AND i.result = 'waiting'
+    SELECT d.verb, d.person, max(d.at), d.why, d.batch_id, count(DISTINCT i.item_id),
+           (SELECT count(*) >= 1000 FROM concerned)
+      FROM concerned i
      CROSS JOIN LATERAL (SELECT * FROM fencewatch.standing_declines(i.item_id, i.op_digest) OFFSET 0) d
-     WHERE b.batch_id = of_batch AND b.stage IN ('preview', 'asked')
-       AND ((SELECT fencewatch.context_sees_all()) OR b.tenants <@ (SELECT fencewatch.context_tenants())::bytea[])
      GROUP BY d.verb, d.person, d.why, d.batch_id
 $$;
 
@@ -92,8 +112,8 @@ CREATE OR REPLACE FUNCTION fencewatch.changes_since(of_requests uuid[])
 RETURNS TABLE (request_id uuid, event text, person bigint, at timestamptz, state text, has_new_payload boolean,
                has_run boolean, refusal text)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-    SELECT r.request_id, e.verb, (e.detail ->> 'by')::bigint, coalesce(e.at, r.ended_at), nullif(e.state_after, r.state),
-           (e.detail ? 'payload_changed') IS TRUE,
+    SELECT r.request_id, e.verb, (e.detail ->> 'by')::bigint, coalesce(e.at, r.ended_at),
+           nullif(e.state_after, r.state), (e.detail ? 'payload_changed') IS TRUE,
            (e.attempts > (SELECT max(o.attempts) FROM fencewatch.work_event o
                            WHERE o.item_id = r.item_id AND o.event_id < e.event_id)) IS TRUE,
            (SELECT max(a.outcome_reason) FROM fencewatch.audit_entry a

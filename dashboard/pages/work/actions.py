@@ -43,7 +43,7 @@ def act(request: HttpRequest, digest: bytes, verb: str) -> HttpResponse:
         return _reveal(request, digest, expected, field=None if fields["field"] == "all" else fields["field"])
     if verb == "replace":
         return editor.edit(request, digest, expected, is_request=False)
-    fields, then = follow_ups.split(verb, fields)
+    fields, then = follow_ups.split(verb, fields, state=expected.state)
     report = _unconfirmed_exit(request, digest, then or verb, expected) or actions.perform(
         caller, verb, digest, expected, parse_inputs(VERBS[verb], fields)
     )

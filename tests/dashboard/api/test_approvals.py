@@ -6,10 +6,11 @@ from uuid import uuid4
 import pytest
 
 from fencewatch.workitems.states import State
-from tests.factories.actions import WHY
+from tests.factories.actions import WHY, age_items
 from tests.factories.api_client import api_of, problem
-from tests.factories.items import add_job_type, make_item
+from tests.factories.items import add_job_type, claim_one, make_item
 from tests.factories.people import add_person, digest_of, signed_in
+from tests.factories.plain_worker import quarantined_by
 
 REASON = {"reason": WHY}
 ENTRIES = """
@@ -38,6 +39,30 @@ def submit(browser, page, action):
     form = re.search(rf'action="([^"]*{action}[^"]*)"(.*?)</form>', browser.get(page).content.decode(), re.DOTALL)
     fields = dict(re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)">', form[2]))
     assert browser.post(form[1], fields | REASON).status_code == 303
+
+
+def test_a_decline_stands_on_the_item_and_its_next_request_which_says_what_outdated_it(north):
+    ada, bo = add_person("ada", north), add_person("bo", north)
+    asker, other, digest = api_of(ada), api_of(bo), queued(north)
+    other.post(f"requests/{send(asker, digest).json()['request']}/decline", {"reason": "it is still wanted"})
+    path = f"requests/{send(asker, digest).json()['request']}"
+    for read in (asker.get(f"items/{digest}"), other.get(path)):
+        (decline,) = read.json()["declines"]
+        assert (decline["verb"], decline["person"], decline["why"]) == ("abandon", bo.pk, "it is still wanted")
+    assert asker.get(path).json()["outdated_by"] is None
+    claim_one()
+    change = asker.get(path).json()["outdated_by"]
+    assert (change["event"], change["state"], change["ran_again"]) == ("claim", "claimed", True)
+
+
+def test_an_approver_records_the_verdict_that_an_approval_needs(foreign, superuser, tenants):
+    digest = quarantined_by(foreign, tenants[0]).hex()
+    api = api_of(add_person("pia", tenants[0], role="approver"))
+    age_items(superuser, seconds=3600)
+    assert problem(api.post(f"items/{digest}/approve/request", api.seen(digest, WHY)))[1] == "verdict_needed"
+    denial = {"verdict": "did_not_happen", "evidence": WHY}
+    assert api.post(f"items/{digest}/verdict", api.seen(digest, WHY) | denial).status_code == 200
+    assert api.post(f"items/{digest}/approve/request", api.seen(digest, WHY)).json()["request"]
 
 
 @pytest.mark.parametrize(

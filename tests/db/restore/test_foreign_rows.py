@@ -6,7 +6,7 @@ import pytest
 from django.db import DatabaseError, connections, transaction
 
 from fencewatch.workitems import protocol
-from tests.factories.actions import act, age_items, seen
+from tests.factories.actions import act, age_items, rule_out, seen
 from tests.factories.items import HASH, guard_off, let_leases_run_out, row
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, digest_of, signed_in
@@ -89,7 +89,10 @@ def test_an_approval_does_not_say_that_a_row_has_not_run(foreign: Any, superuser
     quarantined_by(foreign, north)
     with guard_off(superuser):
         superuser.execute("UPDATE work_item SET cleared_for_attempt = 1")  # somebody had let it run again
+    rule_out(superuser, pia, north)
     lose(superuser)
+    assert act(pia, "approve", row(north)["op_digest"], seen(north)).because == "verdict_needed"
+    rule_out(superuser, pia, north)
     assert decide(paul, request_verb(pia, "approve", north)).outcome == "applied"
     assert (claim(foreign), parked()) == (None, 1)
 

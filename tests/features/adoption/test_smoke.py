@@ -143,7 +143,11 @@ def test_an_approved_payload_runs_again(shop, worker, users):
     stale = claimed_by(worker, TENANT, "invoice-odd")
     worker.execute(QUARANTINE, stale)
 
-    submit(ada, page_of(shop, "invoice-odd"), "request/approve")
+    with guard_off(shop.superuser):
+        shop.superuser.execute(
+            "UPDATE work_item SET updated_at = now() - interval '1 hour' WHERE state = 'quarantined'"
+        )
+    submit(ada, page_of(shop, "invoice-odd"), "verdict", verdict="did_not_happen+approve")
     assert state_of(shop, "invoice-odd") == "quarantined"
     submit(ben, "/requests/", "agree")
 

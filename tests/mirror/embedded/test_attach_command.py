@@ -331,7 +331,7 @@ def test_attach_acts_through_a_pooler_and_starts_while_the_pooler_is_down(shop: 
         words = ("--url", shop.url.replace(ADDRESS, pooler.address), "--table", "work_item", *USERS)
         running = folder.attach(*words)
         ada, ben = running.user("ada"), running.user("ben")
-        ada.act(folder.page("quarantined"), "approve", second=ben)
+        folder.approve("quarantined", ada, ben)
         assert row(shop, "quarantined") == ("queued", 2)
 
         running.stop()
@@ -364,12 +364,11 @@ def test_a_restored_backup_allows_actions_only_after_fencewatch_restored_has_run
     shell("tar -xzf ../backup.tgz")
     running = folder.attach()
     wait_until(lambda: "fencewatch restored" in ada.text(), what="the pages say that it is suspended")
-    assert ada.form(page, "approve") is None
+    assert ada.form(page, "reject") is None
     folder.run("restored", "--reason", "the disk failed")
     stalled = "SELECT state::text, fence FROM work_item WHERE operation_id = 'stalled'"
     wait_until(lambda: folder.ask(stalled) == [("unknown", 2)], what="the mirror has caught up")
-    wait_until(lambda: ada.form(page, "approve"), what="the action is offered")
-    ada.act(page, "approve", second=ben)
+    folder.approve("quarantined", ada, ben)
     assert (row(shop, "quarantined"), row(shop, "stalled")) == (("queued", 2), ("unknown", 2))
     folder.run("audit", "verify")
     running.stop()

@@ -52,7 +52,8 @@ def test_the_second_approver_can_reveal_the_payload_and_agree_on_the_same_page(f
     assert variables_of_pages(running.process.pid) & {"SHOP", "LEDGER"} == {"SHOP"}
     ada, item, page = running.user("ada"), folder.page("4"), new_page()
     wait_until(lambda: folder.ask("SELECT 1 FROM payload_check WHERE ended_as = 'checked'"), what="the check")
-    assert ada.send(ada.form(item, "approve")).status_code == 303
+    folder.let_settle()
+    assert ada.send(ada.form(item, "verdict"), verdict="did_not_happen+approve").status_code == 303
     cookies = running.user("ben").client.cookies
     page.context.add_cookies([{"name": name, "value": value, "url": running.url} for name, value in cookies.items()])
 

@@ -23,6 +23,7 @@ ACTIONS = {
     "take, it has exited": ("revoke", {"then": "confirm_exit"}),
     "take, run again": ("revoke", {"then": "redrive"}),
     "did not happen, run again": ("verdict", {"verdict": "did_not_happen+redrive", "worker_exited": "yes"}),
+    "did not happen, approve": ("verdict", {"verdict": "did_not_happen+approve"}),
     "did not happen, cancel": ("verdict", {"verdict": "did_not_happen+abandon"}),
 }
 
@@ -74,6 +75,8 @@ class OnCall:
     def _in_a_batch(self, action: str, jobs: Mapping[str, str]) -> dict[str, str]:
         """Return the text of the batch's page for each job that the batch did not act on."""
         attached, (verb, inputs) = self.attached, ACTIONS[action]
+        if action == "did not happen, approve":  # a batch of approvals takes the verdict too
+            verb, inputs = "approve", {"verdict": "did_not_happen"}
         digests = {name: attached.digest(job) for name, job in jobs.items()}
         made = attached.ada.post("/batches/new/", {"verb": verb, "item": [one.hex() for one in digests.values()]})
         if made.status_code == 403:

@@ -162,7 +162,7 @@ def test_each_job_shows_its_true_state_and_goes_its_way_if_nobody_acts(incident,
     steps = {name: re.findall(r'data-step="(\w+)"', answer.text)[0] for name, answer in answers.items()}
     stalled, held = incident.among(*STALLED), incident.among(*HELD)
     assert {name for name in jobs if steps[name] == "revoke"} == stalled
-    expected = {"healthy": "its_worker", "dead": "settle_time", "quarantined": "approve"}
+    expected = {"healthy": "its_worker", "dead": "settle_time", "quarantined": "settle_time"}
     assert {name: steps[name] for name in incident.among(*expected)}.items() <= expected.items()
     pages = {name: words(answer) for name, answer in answers.items()}
     assert all(re.search(r"(?i)\bpay\b", text) and CUSTOMER not in text for text in pages.values())
@@ -286,7 +286,9 @@ def test_a_reconcile_ends_the_job_that_paid_and_lets_the_others_run(incident, qu
 @needs("quarantined")
 @one_by_one_and_long_in_batches
 def test_an_approved_job_runs_once_more(incident, on_call) -> None:
-    assert on_call.do("approve") == {"quarantined"}
+    assert on_call.do("approve") == set()
+    on_call.attached.let_settle(only=on_call.jobs["quarantined"])
+    assert on_call.do("did not happen, approve") == {"quarantined"}
     assert_runs_once_more(incident, on_call, {"quarantined"})
 
 

@@ -11,7 +11,7 @@ from tests.factories.people import add_person, signed_in
 from tests.fixtures.attach_folder import WHY, _form, words
 from tests.mirror.attached import Attached
 from tests.mirror.libraries.oban import ElixirOban
-from tests.mirror.pages.test_quarantine import discarded
+from tests.mirror.pages.oban_jobs import discarded
 
 AND_APPROVE = "did_not_happen+approve"
 

@@ -7,7 +7,7 @@ import pytest
 from tests.fixtures.attach_folder import _form, words
 from tests.mirror.attached import Attached
 from tests.mirror.libraries.oban import ElixirOban
-from tests.mirror.pages.test_quarantine import discarded
+from tests.mirror.pages.oban_jobs import discarded
 
 NO = "do not charge, the customer has cancelled"
 AND_RUN = "did_not_happen+redrive"

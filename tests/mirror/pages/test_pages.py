@@ -52,6 +52,7 @@ def test_no_page_fails_or_shows_a_real_id_or_states_what_is_not_known(team: Team
     attached = attach(columns=["job_type=kind"])
     attached.deny("canary-unknown-1")
     attached.send(attached.form("canary-unknown-1", "redrive"))  # a request whose row is deleted below
+    attached.rule_out("canary-quarantined-2")
     attached.send(attached.form("canary-quarantined-2", "approve"))
     attached.start_batch("revoke", ["canary-claimed-1", "canary-claimed-2"])
     attached.run_batches()
@@ -124,6 +125,7 @@ def test_a_read_only_table_names_its_grant_and_offers_no_action(team: Team, atta
     for state in ("unknown", "quarantined", "claimed"):
         team.add(state, 2)
     attached = attach()
+    attached.rule_out("quarantined-1")
     attached.send(attached.form("quarantined-1", "approve"))
     batch = batches.preview(attached.people["ada"], "revoke", [attached.digest("claimed-1")])
     team.run(f"REVOKE UPDATE ON work_item FROM {team.role}")
@@ -158,6 +160,7 @@ def test_an_item_whose_row_is_gone_keeps_its_history_and_is_in_no_list(team: Tea
 def test_an_action_shows_everywhere_before_the_next_scan(team: Team, attach) -> None:
     team.add("quarantined")
     attached = attach()
+    attached.rule_out("quarantined-1")
     attached.ours.execute("UPDATE attachment SET scanned_at = scanned_at - interval '90 s'")
     attached.act("quarantined-1", "approve")
     assert re.search(
@@ -219,6 +222,7 @@ def test_a_warning_that_requests_share_is_shown_once_and_in_each_later_form(team
     team.add("quarantined", 3)
     attached = attach()
     for number in (1, 2, 3):
+        attached.rule_out(f"quarantined-{number}")
         attached.send(attached.form(f"quarantined-{number}", "approve"))
     page, warning = attached.ben.get("/requests/").text, "Fencewatch has not checked the payload"
     cards = [card.partition("<details") for card in page.split('<section class="panel request')[1:]]

@@ -1,7 +1,6 @@
 """One condition sends dead rows to the inbox, whose pages say what Reject does and how to correct a payload."""
 
 import html
-import json
 import re
 
 import pytest
@@ -10,6 +9,7 @@ from fencewatch.workitems.mirror.profiles.mistakes import BadProfile
 from tests.fixtures.attach_folder import words
 from tests.mirror.attached import Attached
 from tests.mirror.libraries.oban import ElixirOban
+from tests.mirror.pages.oban_jobs import discarded
 from tests.mirror.queues import RUNS
 
 CORRECTING = "Do not enqueue a corrected payload yet"
@@ -40,18 +40,6 @@ MAY_HAVE_ACTED = {
 def queue(team, tmp_path):
     with ElixirOban.installed(team, tmp_path) as made:
         yield made
-
-
-def discarded(queue: ElixirOban, *errors: str | None) -> str:
-    """Return a job that has failed with these errors, one for each attempt. A rescued attempt has None."""
-    job = queue.enqueue()
-    stored = [json.dumps({"attempt": n, "error": error}) for n, error in enumerate(errors, start=1) if error]
-    queue.team.superuser.execute(
-        "UPDATE oban_jobs SET state = 'discarded', attempt = %s, discarded_at = timezone('UTC', now()),"
-        " max_attempts = %s, errors = %s::jsonb[] WHERE id = %s",
-        [len(errors), len(errors), stored, job],
-    )
-    return job
 
 
 def example_in(attached: Attached) -> str:

@@ -46,6 +46,7 @@ def test_error_and_payload_appear_only_in_a_reveal_and_in_no_dump_or_log(team: T
     assert reveal(attached) == everything
     withheld = dict.fromkeys(("error", "payload"), WHY_NOT["not_permitted"])
     assert reveal(attached, client=signed_in(add_person("otto", "acme"))) == everything | withheld
+    attached.rule_out("4")
     assert attached.send(attached.form("4", "approve")).status_code == 303
     page = attached.send(_form(attached.ben.get("/requests/").text, "/reveal/"), attached.ben)
     assert parts_of(page) == everything
@@ -159,19 +160,23 @@ def test_a_payload_that_changes_in_another_table_voids_each_approval(team: Team,
     def change(*_) -> None:
         team.run("UPDATE bodies SET body = body || '+'")
 
+    attached.rule_out("4")
     page = attached.send(attached.form("4", "reveal"))
     change()
     assert attached.send(_form(page.text, "/approve/")).status_code == 409
 
+    attached.rule_out("4")
     assert attached.send(attached.form("4", "approve")).status_code == 303
     change()
     assert attached.agree().status_code == 409
 
+    attached.rule_out("4")
     assert attached.send(attached.form("4", "approve")).status_code == 303
     change()
     assert reveal(attached, client=attached.ben)["payload"] == "first+++"
     assert attached.agreement() is None
 
+    attached.rule_out("4")
     batch = attached.start_batch("approve", ["4"])
     assert batches.decide(attached.people["ben"], "agree_to_batch", batch).outcome == "applied"
     change()

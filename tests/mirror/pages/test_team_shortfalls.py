@@ -54,10 +54,12 @@ class Billing:
         sql = "SELECT user_id FROM team_member" if by_members else "SELECT id FROM auth_user"
         ids = [user_id for (user_id,) in self.attached.ours.execute(sql)]
         clients = [signed_in(user) for user in get_user_model().objects.filter(pk__in=ids, is_active=True)]
+        self.attached.let_settle()
         for client in clients:
-            if form := self.attached.form(self.jobs[tenant][-1], "approve", client):
+            page = client.get(self.attached.page(self.jobs[tenant][-1])).text
+            if form := _form(page, "/approve/") or ("did_not_happen+approve" in page and _form(page, "/verdict/")):
                 job = self.jobs[tenant].pop()
-                self.attached.send(form, client)
+                self.attached.send(form, client, verdict="did_not_happen+approve")
                 for other in clients:
                     if agreement := _form(other.get("/requests/").text, "/agree/"):
                         self.attached.send(agreement, other)

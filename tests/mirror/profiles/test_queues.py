@@ -78,6 +78,7 @@ def test_approving_a_row_that_its_error_quarantines_needs_a_second_approver(team
         "INSERT INTO mails (id, status, last_error) VALUES (7, 'failed', 'Invalid address'), (8, 'failed', 'Invalid')"
     )
     assert shown(attached)["7"] == "quarantined"
+    attached.rule_out("7")
     assert "/request/" in attached.form("7", "approve")[0]
     attached.act("7", "approve")
     assert [MAILS.claim(team, 7) is not None for _ in range(2)] == [True, False]

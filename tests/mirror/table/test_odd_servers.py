@@ -93,6 +93,7 @@ def test_invalid_bytes_are_replaced_and_a_key_with_them_is_only_counted(team: Te
             counted = attached.ours.execute("SELECT flaw, items FROM mirror_count ORDER BY 1").fetchall()
             assert counted == [("no_key", 1), ("unmapped", 1)]
             assert parts_of(attached.send(attached.form("é-1", "reveal")))["error"].startswith(r"refus\xe9")
+            attached.rule_out("é-1")
             attached.act("é-1", "approve")
             assert theirs.run("SELECT operation_id FROM work_item WHERE state = 'queued'").fetchall() == [("é-1",)]
     finally:

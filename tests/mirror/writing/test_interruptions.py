@@ -173,6 +173,7 @@ def test_a_list_that_removes_its_row_moves_it_once_wherever_it_is_interrupted(te
     ada = attached.people["ada"]
     for step in itertools.count():
         jobs = [str(size * step + n + 1) for n in range(size)]
+        attached.rule_out(*jobs)
         if size == 1:
             answer = interrupt(fault=fault, step=step, user=ada.pk, item=attached.digest(jobs[0]).hex(), verb="approve")
         else:

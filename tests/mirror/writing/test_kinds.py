@@ -43,6 +43,7 @@ def act_on_each_row(attached: Attached) -> None:
     assert attached.send(stale, verdict="happened", evidence="seen").status_code == 409
     attached.scan()
     attached.act("unknown", "redrive")
+    attached.rule_out("quarantined")
     attached.act("quarantined", "approve")
     attached.act("stalled", "revoke")
     attached.scan()
@@ -58,7 +59,7 @@ def act_on_each_row(attached: Attached) -> None:
         assert abs(row.updated_at - attached.mirror.clock()) < 600
     assert attached.items() == {name: row.state for name, row in after.items()}
     applied = {name: [verb for verb, outcome in attached.entries(name) if outcome == "applied"] for name in after}
-    assert applied == {"unknown": ["verdict", "redrive"], "quarantined": ["approve"], "stalled": ["revoke"]}
+    assert applied == {"unknown": ["verdict", "redrive"], "quarantined": ["verdict", "approve"], "stalled": ["revoke"]}
     assert ("verdict", "changed") in attached.entries("unknown")
     seen_to_move = attached.ours.execute("SELECT FROM work_event WHERE verb = 'seen' AND state_before IS NOT NULL")
     assert not seen_to_move.rowcount, "no scan takes our own writes for the team's"

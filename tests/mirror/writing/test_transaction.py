@@ -94,6 +94,7 @@ def test_the_teams_update_voids_the_verdict_and_each_form(team: Team, attached: 
 def test_a_payload_that_changes_voids_the_request_to_approve_it(team: Team, attach, worker, is_scanned) -> None:
     team.add("quarantined")
     attached = attach()
+    attached.rule_out("quarantined-1")
     assert attached.send(attached.form("quarantined-1", "approve")).status_code == 303
     agreement = attached.agreement()
     team.run("UPDATE work_item SET payload_hash = sha256('a million')")

@@ -21,6 +21,7 @@ class Decline:
     why: str | None  # None if it was erased, or is about a batch that this user does not see
     batch_id: UUID | None  # of the declined batch, if this user sees it
     items: int | None = None  # how many items of a later batch it concerns
+    is_cut: bool = False  # it may concern more
 
 
 @dataclass(frozen=True)

@@ -12,9 +12,9 @@ from fencewatch.workitems.features.alerting.notifications.health import common_p
 from fencewatch.workitems.features.foreign.runner import Runner
 from fencewatch.workitems.features.readiness.doctor.workers import workers
 from tests.factories import batches
-from tests.factories.actions import act, answer_check, answer_waiting_run, check_payload_now, seen
+from tests.factories.actions import act, age_items, answer_check, answer_waiting_run, check_payload_now, rule_out, seen
 from tests.factories.items import HASH, add_job_type, guard_off, let_leases_run_out, row
-from tests.factories.page_forms import decide_group, form_on, group_page, press, text
+from tests.factories.page_forms import form_on, group_form, group_page, press, start_batch, text
 from tests.factories.people import add_person, digest_of, signed_in
 from tests.factories.plain_worker import COMPLETE, INSERT, claimed_by, declare, quarantined_by, swept
 from tests.factories.second_person import decide, request_verb
@@ -96,6 +96,7 @@ def test_an_answer_is_shown_as_valid_only_while_the_database_takes_it(foreign, s
 def test_both_persons_and_the_audit_log_learn_that_the_payload_was_not_read(foreign, superuser, tenant, pia):
     quarantined_by(foreign, tenant)
     paul = add_person("paul", tenant, role="approver")
+    rule_out(superuser, pia, tenant)
     page = item_page(pia, tenant)
     assert UNREAD in text(page)
     assert HASH.hex()[:16] in text(page)
@@ -110,14 +111,16 @@ def test_both_persons_and_the_audit_log_learn_that_the_payload_was_not_read(fore
 def test_two_persons_approve_a_whole_group_of_unread_payloads(foreign, superuser, tenant, pia):
     for operation in ("op-1", "op-2"):
         quarantined_by(foreign, tenant, operation)
+    age_items(superuser, seconds=3600)
     client, person = signed_in(pia), add_person("paul", tenant, role="approver")
     group = group_page(client)
     assert 'value="check"' not in group
-    address = decide_group(client, group, "approve")["Location"]
+    preview = client.post("/batches/new/", group_form(group, verb="approve"))
+    address = start_batch(client, preview, verdict="did_not_happen")["Location"]
     assert UNREAD in text(signed_in(person).get(address))
     assert row(tenant)["state"] == "quarantined"
     batches.decide(person, "agree_to_batch", UUID(address.split("/")[2]))
-    batches.run(3, superuser=superuser)
+    batches.run(4, superuser=superuser)
     assert superuser.execute("SELECT state FROM work_item").fetchall() == [("queued",), ("queued",)]
 
 
@@ -134,6 +137,7 @@ def test_an_approval_warns_of_an_earlier_attempt(foreign, superuser, tenant, pia
     claimed_by(foreign, tenant)
     let_leases_run_out(superuser)
     quarantined_by(foreign, tenant)
+    age_items(superuser, seconds=3600)
     assert LOOK_IT_UP in text(item_page(pia, tenant))
 
 
@@ -158,10 +162,14 @@ def test_an_approval_takes_two_persons_exactly_if_the_page_says_may_have_acted(
         superuser.execute(f"UPDATE work_item SET {change}")
     assert superuser.execute("SELECT FROM adoption").rowcount == 0
     check_payload_now(pia, digest, tenant, job_type="payouts")
+    age_items(superuser, seconds=3600)
     page = text(item_page(pia, tenant))
     assert ("May have acted" in page) == may_have_acted
+    needs_verdict = may_have_acted and definition.get("target") != "A"
+    assert (LOOK_IT_UP in page) == needs_verdict
+    if needs_verdict:
+        rule_out(superuser, pia, tenant)
     assert act(pia, "approve", digest, seen(tenant)).because == ("second_person_needed" if may_have_acted else None)
-    assert (LOOK_IT_UP in page) == (may_have_acted and definition.get("target") not in ("A", "B"))
     if may_have_acted:
         paul = add_person("paul", tenant, role="approver")
         assert decide(paul, request_verb(pia, "approve", tenant)).outcome == "applied"
@@ -178,8 +186,9 @@ def test_overview_and_doctor_say_when_no_keeper_runs_the_file(superuser, ada):
     assert [one.mark for one in workers()] == ["note"]
 
 
-def test_replace_says_what_the_workers_need_or_is_not_offered(foreign, tenant, pia):
+def test_replace_says_what_the_workers_need_or_is_not_offered(foreign, superuser, tenant, pia):
     digest = quarantined_by(foreign, tenant)
+    rule_out(superuser, pia, tenant)
     assert "SELECT body FROM fencewatch.payload WHERE tenant_id = $1 AND" in text(item_page(pia, tenant))
     declare({})
     page = item_page(pia, tenant)
