@@ -175,7 +175,10 @@ BEGIN
     RETURN (answer.verdict IS DISTINCT FROM 'did_not_happen'
             OR answer.asked_at + fencewatch.answer_valid(t) <= at
             OR NOT answer.by_person AND (answer.job_type <> w.job_type OR answer.asked_at < t.declared_at)
-            OR fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, fencewatch.timeline())
+            OR fencewatch.may_be_lost(
+                   coalesce(CASE WHEN answer.by_person THEN (answer.evidence -> 'timeline')::bigint END,
+                            (w.fence >> 32) - w.timeline_shift),
+                   fencewatch.timeline())
             OR answer.asked_at < (SELECT a.resumed_at FROM fencewatch.attachment a)
             OR fencewatch.moved_since(w, answer.asked_at)) IS NOT TRUE;
 END $$;

@@ -12,6 +12,7 @@ from fencewatch.workitems.features.foreign import job_types, runner
 from fencewatch.workitems.features.project.pages_environment import of_pages
 from fencewatch.workitems.maintenance.batch_task import carry_out
 from tests.factories import batches
+from tests.factories.actions import age_items, rule_out
 from tests.factories.items import guard_off, row
 from tests.factories.people import add_person, signed_in
 from tests.factories.plain_worker import quarantined_by
@@ -83,6 +84,7 @@ def test_the_pages_get_no_variable_that_only_a_lookup_names(file):
 
 @pytest.mark.parametrize(("body", "because"), [(BODY, None), (OTHER, "payload_changed")])
 def test_an_agreement_reads_the_payload_once_more(keeper, approvers, tenants, system, superuser, body, because):
+    rule_out(superuser, approvers[0], tenants[0])
     request, caller = request_verb(approvers[0], "approve", tenants[0]), Caller(user_id=approvers[1].pk)
     for status, expected in ((503, "check_unanswered"), (200, because)):
         system.answers(status, body)
@@ -93,8 +95,9 @@ def test_an_agreement_reads_the_payload_once_more(keeper, approvers, tenants, sy
 
 @pytest.mark.parametrize(("body", "state"), [(BODY, "queued"), (OTHER, "quarantined")])
 def test_a_batch_reads_each_payload_once_more(keeper, digest, approvers, tenants, system, superuser, body, state):
+    age_items(superuser, seconds=3600)
     batch = batches.preview(approvers[0], "approve", [digest])
-    batches.start(approvers[0], batch)
+    batches.start(approvers[0], batch, verdict="did_not_happen", evidence=WHY)
     assert batches.decide(approvers[1], "agree_to_batch", batch).outcome == "applied"
     system.answers(200, body)
 

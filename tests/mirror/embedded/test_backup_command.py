@@ -212,11 +212,10 @@ def test_a_move_to_a_server_and_back_keeps_everything_and_suspends_actions_until
     assert httpx.get(f"{running.url}/api/v1/tenants", headers=bearer, timeout=WAIT_SECONDS, trust_env=False).is_success
     page = back.page("quarantined")
     assert "fencewatch restored" in ada.text(page)
-    assert ada.form(page, "approve") is None
+    assert ada.form(page, "reject") is None
 
     back.run("restored", "--reason=moved")
-    wait_until(lambda: ada.form(page, "approve"), what="the action is offered")
-    ada.act(page, "approve", second=ben)
+    back.approve("quarantined", ada, ben)
     wait_until(lambda: not back.ask("SELECT 1 FROM intent"), what="the interrupted action is settled")
     assert back.ask("SELECT outcome::text FROM audit_entry WHERE verb = 'revoke'") == [("applied",)]
     unsealed = "SELECT entry_id FROM audit_entry EXCEPT SELECT entry_id FROM audit_leaf"

@@ -179,8 +179,8 @@ def revoke(team: Team, worker: Program, ada: Person) -> tuple[str, Program]:
 
 def approve(team: Team, charge: str, ada: Person, ben: Person) -> None:
     team.app.execute("INSERT INTO currency VALUES ('chf')")
-    open_item(ada, charge, offers="Approve")
-    ada.choose("Approve")
+    open_item(ada, charge, offers="Record verdict")
+    ada.choose("Record verdict", option="It did not happen: approve it", evidence="Stripe lists no refund")
     assert row(team, charge) == ("quarantined", 1, 1)
     ben.agree()
     team.wait_for(charge, "succeeded")

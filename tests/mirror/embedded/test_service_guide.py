@@ -133,7 +133,7 @@ def test_digests_users_and_audit_log_survive_a_move_to_a_server_behind_nginx(sho
     ben.sign_in("ben", first.passwords["ben"])
     wait_until(lambda: httpx.get(f"http://{bind}/health/", trust_env=False).is_success, what="it is healthy")
     host.run(command("curl"), service.path)
-    ada.act(service.page("quarantined"), "approve", second=ben)
+    service.approve("quarantined", ada, ben)
 
     states = dict(shop.run("SELECT operation_id, state FROM work_item").fetchall())
     assert [states[name] for name in ("unknown", "stalled", "quarantined")] == ["queued", "unknown", "queued"]

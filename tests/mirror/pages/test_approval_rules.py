@@ -67,7 +67,7 @@ def test_a_new_installation_asks_once_and_one_person_then_needs_only_a_verdict(t
     assert "first-rule" not in attached.ada.get("/").text
     assert attached.form("6", "redrive") is None
     attached.act("6", "verdict", verdict="did_not_happen+redrive")
-    attached.act("7", "approve")
+    attached.act("7", "verdict", verdict="did_not_happen+approve")
     assert (queued(team), attached.ours.execute("SELECT FROM second_person_request").rowcount) == ([6, 7], 0)
 
 

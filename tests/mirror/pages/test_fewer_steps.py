@@ -260,10 +260,11 @@ def test_both_approvers_are_told_that_a_payload_has_changed(team: Team, start) -
     assert warning not in attached.text(attached.page("9"))
     team.run("""UPDATE mails SET payload = '{"amount": 99999}' WHERE id = 9""")
     attached.scan()
+    attached.let_settle()
     assert warning in attached.text(attached.page("9"))
     page = attached.ada.post("/batches/new/", {"verb": "approve", "item": attached.digest("9").hex()}).url
     assert "The payload of at least one item has changed" in attached.text(page)
-    attached.send(attached.form("9", "approve"))
+    attached.send(attached.form("9", "verdict"), verdict="did_not_happen+approve")
     assert warning in attached.text("/requests/", attached.ben)
 
 

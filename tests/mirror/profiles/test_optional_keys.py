@@ -107,6 +107,8 @@ def test_each_action_works_without_a_key_or_names_it(team: Team, attach, monkeyp
     lines = [f'{key} = "{value}"' for key, value in OPTIONAL.items() if key not in left_out.split()]
     attached = attach(profile=REQUIRED + "\n".join(lines))
     attached.let_settle()
+    if left_out != "read.invalid_payload":
+        attached.deny("approved")
     version, runs, refused = "SELECT xmin::text FROM jobs WHERE id = %s", [], set()
     on_call = OnCall(
         attached, {}, version=lambda job: team.superuser.execute(version, [job]).fetchone(), in_batches=in_batches
