@@ -222,7 +222,7 @@ def will_be(forecast: str, batch: Batch, length: str = "") -> str:
         return " ".join(f"{one.button}: {does(one)}." for one in (verb, then) if one)
     if forecast == "asks":
         if batch.verb == "approve" and "verdict_needed" in (batch.notes or ()):
-            return "The batch's verdict is recorded if it may have acted, and any payload check is made. Then it runs."
+            return "It runs again with the same payload, after the batch's verdict and any payload check."
         if batch.verb == "approve":
             return (
                 "The payload is checked first, and an earlier effect is looked up, where Fencewatch can. Then it runs."

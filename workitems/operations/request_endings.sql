@@ -1,5 +1,7 @@
 -- What the requester and the second approver are told about a request that has ended without its action: who declined
 -- it and why, or what made it outdated.
+--
+-- A batch's rows are new, so the planner's statistics say nothing about them. Each statement leaves it only one index.
 
 -- Decline another user's batch. The audit entry keeps the reason.
 CREATE OR REPLACE FUNCTION fencewatch.decline_batch(INOUT press fencewatch.press)
@@ -46,7 +48,7 @@ LANGUAGE sql STABLE BEGIN ATOMIC
              UNION ALL
             SELECT d.verb, d.person, d.at, d.why, d.batch_id
               FROM fencewatch.batch_item i, fencewatch.decline_of_batch(i.batch_id) d
-             WHERE i.item_id = of_item AND i.result = 'waiting'
+             WHERE i.item_id = of_item AND i.result || '' = 'waiting'
                AND (SELECT 'declined' = ANY (b.notes) FROM fencewatch.batch b WHERE b.batch_id = i.batch_id)) d
      WHERE NOT EXISTS (SELECT FROM fencewatch.work_event e
                         WHERE e.item_id = of_item AND e.at > d.at AND e.verb = d.verb);
@@ -54,7 +56,7 @@ END;
 
 -- True if a second approver has declined this action, or the rerun for which this action would only prepare.
 CREATE OR REPLACE FUNCTION fencewatch.is_declined(of_verb text, w fencewatch.work_item) RETURNS boolean
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 BEGIN
     RETURN EXISTS (SELECT FROM fencewatch.standing_declines(w.item_id, w.op_digest) d
                     WHERE d.verb = of_verb
@@ -64,7 +66,7 @@ END $$;
 -- The standing declines of those of these items that the user may see, and that have not ended.
 CREATE OR REPLACE FUNCTION fencewatch.declines_of(of_items bytea[])
 RETURNS TABLE (op_digest bytea, verb text, person bigint, at timestamptz, why text, batch_id uuid)
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
     SELECT w.op_digest, d.*
       FROM fencewatch.work_item w
      CROSS JOIN LATERAL (SELECT * FROM fencewatch.standing_declines(w.item_id, w.op_digest) OFFSET 0) d
@@ -76,11 +78,11 @@ $$;
 -- at as many with a declined request; `is_cut` says that there may be more.
 CREATE OR REPLACE FUNCTION fencewatch.declines_about(of_batch uuid)
 RETURNS TABLE (verb text, person bigint, at timestamptz, why text, batch_id uuid, items bigint, is_cut boolean)
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-    WITH declined (digests) AS (
-        SELECT ARRAY(SELECT r.op_digest FROM fencewatch.second_person_request r WHERE r.ended_as = 'declined')
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+    WITH declined (items) AS (
+        SELECT ARRAY(SELECT r.item_id FROM fencewatch.second_person_request r WHERE r.ended_as = 'declined')
          UNION ALL
-        SELECT ARRAY(SELECT o.op_digest FROM fencewatch.batch_item o WHERE o.batch_id = b.batch_id)
+        SELECT ARRAY(SELECT o.item_id FROM fencewatch.batch_item o WHERE o.batch_id = b.batch_id)
           FROM fencewatch.batch b
          WHERE 'declined' = ANY (b.notes)
            AND b.tenants && (SELECT q.tenants FROM fencewatch.batch q WHERE q.batch_id = of_batch)),
@@ -88,11 +90,11 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
         SELECT DISTINCT i.item_id, i.op_digest
           FROM declined d
          CROSS JOIN LATERAL (SELECT n.item_id, n.op_digest
-                               FROM unnest(d.digests) u (digest)
-                              -- The batch's rows are new to the planner. LIMIT makes it find each by its key.
-                              CROSS JOIN LATERAL (SELECT * FROM fencewatch.batch_item k
-                                                   WHERE k.batch_id = of_batch AND k.op_digest = u.digest LIMIT 1) n
-                              WHERE n.result = 'waiting'
+                               FROM unnest(d.items) u (item_id)
+                              CROSS JOIN LATERAL (SELECT k.item_id, k.op_digest, k.batch_id, k.result
+                                                    FROM fencewatch.batch_item k
+                                                   WHERE k.item_id = u.item_id OFFSET 0) n
+                              WHERE n.batch_id = of_batch AND n.result = 'waiting'
                               LIMIT 1000) i
          WHERE EXISTS (SELECT FROM fencewatch.batch b
                         WHERE b.batch_id = of_batch AND b.stage IN ('preview', 'asked')

@@ -383,6 +383,7 @@ BEGIN
     ELSIF NEW.fence < OLD.fence
        OR OLD.state = 'succeeded'
        OR OLD.state = 'claimed' AND NEW.state NOT IN ('queued', 'unknown') AND by_verb IS DISTINCT FROM 'abandon'
+       OR OLD.state = 'quarantined' AND NEW.state = 'unknown' AND by_verb = 'verdict'
        OR current_user <> 'fencewatch_actions'
           AND (current_user <> 'fencewatch_reconciling'
                OR OLD.state <> 'unknown' AND (OLD.state NOT IN ('quarantined', 'queued') OR NEW.state <> 'succeeded'))
