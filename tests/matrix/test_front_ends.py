@@ -63,7 +63,12 @@ def item_command(verb, *more):
 
 
 def batch_command(word):
-    return lambda it, folder: ["batch", word, it["batch_id"], *(["--reason", WHY] * (word in ("start", "agree")))]
+    return lambda it, folder: [
+        "batch",
+        word,
+        it["batch_id"],
+        *(["--reason", WHY] * (word in ("start", "agree", "decline"))),
+    ]
 
 
 def decision_command(word):

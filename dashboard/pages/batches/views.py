@@ -241,7 +241,7 @@ def _context(
     can_be_stuck = of.stage != "ended" and (of.stage != "preview" or found.unexamined)
     items_hash = bytes(of.items_hash).hex()
     is_ready = of.stage == "preview" and not found.unexamined and of.chosen_by.get("by") != "file"
-    then = batches.follow_ups_of(of) if is_ready else {}
+    then = batches.follow_ups_of(of) if is_ready and of.verb in ("verdict", "revoke") else {}
 
     is_mine = of.made_by == request.person.user_id
     buttons = [one for one in BUTTONS.get(of.stage, ()) if is_mine or (of.stage, one) != ("asked", "cancel_batch")]
