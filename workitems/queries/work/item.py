@@ -362,13 +362,13 @@ def _details(row: Row, silent: Sequence[str], *, is_rejected: bool, at: datetime
         " ARRAY(SELECT right(w.worker, 8) FROM fencewatch.worker_presence w"
         " WHERE right(w.worker, 8) = ANY (%(starts)s::text[])"
         " AND w.seen_at > %(at)s::timestamptz - interval '1 minute'),"
-        " d.effects, d.at, d.closed_at, d.closed_by"
+        " d.effects, d.at, d.closed_at, d.closed_by, EXISTS (SELECT FROM fencewatch.declines_of(ARRAY[own.digest]))"
         " FROM (SELECT %(digest)s::bytea) own (digest)"
         " CROSS JOIN LATERAL fencewatch.provider_digests(own.digest) p"
         " LEFT JOIN LATERAL fencewatch.next_asks(ARRAY[own.digest]) n ON true"
         " LEFT JOIN fencewatch.double_effect d ON d.op_digest = own.digest"
     )
-    (answer,) = fetch_all(
+    ((*answer, is_declined),) = fetch_all(
         asked, {"digest": found.op_digest, "starts": [start_of(name) for name in silent], "at": at}, using=DASHBOARD
     )
     reference, digests, fences, due_at, number, at_most, first_twin, running, effects, since, closed_at, closer = answer
@@ -383,7 +383,7 @@ def _details(row: Row, silent: Sequence[str], *, is_rejected: bool, at: datetime
         "next_ask": None if due_at is None else NextReconcile(due_at=due_at, number=number, at_most=at_most),
         "payload_check": newest_check(found, at=at) if is_rejected or waits_for_producer(found) else None,
         "requests": requests_of(found, at=at),
-        "declines": declines_of([row.digest]).get(row.digest, ()),
+        "declines": declines_of([row.digest]).get(row.digest, ()) if is_declined else (),
         "replaced_by": replaced_by,
         "replaces": replaces,
         "twin_of": row_of(first_twin) if first_twin else None,
