@@ -12,7 +12,7 @@ from fencewatch.dashboard.api.fields import Body, Listing, Paging, PathDigest
 from fencewatch.dashboard.api.item_actions import body_of, expected, given_of
 from fencewatch.dashboard.api.newest_first import newest_first
 from fencewatch.dashboard.services import actions
-from fencewatch.dashboard.services.ending_shapes import Decline, decline_as_json
+from fencewatch.dashboard.services.ending_shapes import PastDecline, decline_as_json
 from fencewatch.dashboard.services.json_types import Time
 from fencewatch.dashboard.services.ownership import of_request
 from fencewatch.dashboard.services.shapes import ApprovalRequest, request_as_json
@@ -47,7 +47,7 @@ class RequestDetails(ApprovalRequest):
 
     requested_at: Time
     verdicts: list[Finding]
-    declines: Annotated[list[Decline], Field(description="Those of its item that still stand.")]
+    declines: Annotated[list[PastDecline], Field(description="Those of its item that still stand.")]
     ended_at: Time | None
     ended_by: int | None
     ended_why: str | None

@@ -5,7 +5,7 @@ from typing import Annotated, TypedDict
 
 from pydantic import Field
 
-from fencewatch.dashboard.services.ending_shapes import Decline, decline_as_json
+from fencewatch.dashboard.services.ending_shapes import PastDecline, decline_as_json
 from fencewatch.dashboard.services.json_types import Digest, Fence, Time
 from fencewatch.dashboard.templatetags.batches import STAGES, stage_of
 from fencewatch.workitems.models import Batch
@@ -43,7 +43,9 @@ class BatchProgress(BatchSummary):
     ]
     results: Annotated[dict[str, int], Field(description=f"Items by result: {', '.join(KINDS)}.")]
     cautions: list[str]
-    declines: Annotated[list[Decline], Field(description="Its own, or before it runs the earlier ones of its items.")]
+    declines: Annotated[
+        list[PastDecline], Field(description="Its own, or before it runs the earlier ones of its items.")
+    ]
 
 
 class BatchMember(TypedDict):

@@ -8,7 +8,7 @@ from fencewatch.dashboard.services.json_types import Time
 from fencewatch.workitems.queries.approvals import endings
 
 
-class Decline(TypedDict):
+class PastDecline(TypedDict):
     """A second approver's refusal of an action. It stands until that action is done after all."""
 
     verb: str
@@ -32,7 +32,7 @@ class Change(TypedDict):
     refusal: Annotated[str | None, Field(description="The code with which an agreement was refused.")]
 
 
-def decline_as_json(decline: endings.Decline) -> Decline:
+def decline_as_json(decline: endings.Decline) -> PastDecline:
     """Return a decline as a JSON object."""
     return {
         "verb": decline.verb,

@@ -9,7 +9,7 @@ from typing import Annotated, Any, NotRequired, TypedDict
 from pydantic import Field
 
 from fencewatch.compat.commands import condition
-from fencewatch.dashboard.services.ending_shapes import Change, Decline, change_as_json, decline_as_json
+from fencewatch.dashboard.services.ending_shapes import Change, PastDecline, change_as_json, decline_as_json
 from fencewatch.dashboard.services.json_types import Digest, Fence, Time
 from fencewatch.workitems.operations.actions import Offer
 from fencewatch.workitems.queries.approvals.approval_requests import Request
@@ -176,7 +176,7 @@ class Item(ItemSummary, OfMirror):
     replaced_by: Digest | None
     replaces: Digest | None
     requests: list[ApprovalRequest]
-    declines: list[Decline]
+    declines: list[PastDecline]
     events: list[Event]
     older_events: Annotated[
         int | None, Field(description="If there may be older events: the `before` that reads them.")

@@ -34,7 +34,12 @@ VERDICT_DOES = {
 _MIRROR_DOES = {"revoke": "ends the claim in your table"}
 VERDICTS = {"happened": "it happened", "did_not_happen": "it did not happen", "cannot_tell": "not known"}
 
-_AFTER_VERDICT = {"redrive": "run it again", "run_elsewhere": "I will run it elsewhere", "approve": "approve it", "abandon": "cancel it"}
+_AFTER_VERDICT = {
+    "redrive": "run it again",
+    "run_elsewhere": "I will run it elsewhere",
+    "approve": "approve it",
+    "abandon": "cancel it",
+}
 
 REQUEST_STATUS = {"overtaken": "outdated", "void": "no longer valid"}
 RUN_STATUS = {"waits": "not asked yet", "asks": "asking now", "expired": "no answer", "overtaken": "answered too late"}

@@ -204,7 +204,10 @@ def _requests(found: Sequence[SecondPersonRequest], *, at: datetime.datetime) ->
     visible = with_visible_hashes({(bytes(row.tenant_digest), row.job_type) for row in found})
     built = [_request(row, present.get(bytes(row.op_digest)), refusal.get(row.request_id), at) for row in found]
     changes = changes_since([one.request_id for one in built if one.status == "overtaken"])
-    return tuple(replace(one, change=changes.get(one.request_id), may_see_hash=(one.tenant_digest, one.job_type) in visible) for one in built)
+    return tuple(
+        replace(one, change=changes.get(one.request_id), may_see_hash=(one.tenant_digest, one.job_type) in visible)
+        for one in built
+    )
 
 
 def _request(
