@@ -14,7 +14,7 @@ from fencewatch.workitems.operations.perform import perform_action
 from fencewatch.workitems.protocol import Verb
 from fencewatch.workitems.states import QuarantineReason, State, Target
 from tests.factories import actions, batches, jobs
-from tests.factories.actions import act, act_on, audit_entries, reconcile_with, seen
+from tests.factories.actions import act, act_on, audit_entries, reconcile_with, rule_out, seen
 from tests.factories.archive import archive_items
 from tests.factories.failovers import redefine
 from tests.factories.items import (
@@ -343,8 +343,10 @@ def test_replacements_stay_failed_once_the_original_has_succeeded(ada, pia, paul
     protocol.begin(original)
     let_leases_run_out(superuser)
     protocol.quarantine(claim_one(), reason=QuarantineReason.UNPARSEABLE)
-    add_job_type(max_attempts=1, redrive_failed=True)
+    add_job_type(max_attempts=1, reconciles=False, no_reconciler_because="not written yet")
+    rule_out(superuser, pia, tenants[0])
     assert decide(paul, request_verb(pia, "replace", tenants[0])).state_now == "unknown"
+    add_job_type(max_attempts=1, redrive_failed=True)
     act_on(pia, "replace", next_runs_out())
     last = next_runs_out()
     act_on(pia, "replace", run_out(tenants[0], "unrelated"))

@@ -183,7 +183,7 @@ def test_payload_and_id_of_a_replacement_are_not_in_log_or_history(
 
 
 @pytest.mark.parametrize("target", ["B", "C"])
-def test_an_item_that_may_have_acted_needs_two_persons_to_replace_and_is_unknown_after_a_reject(
+def test_an_item_that_may_have_acted_is_not_replaced_before_its_lookup_and_is_unknown_after_a_reject(
     target: str, pia: Any, tenants: tuple[str, str], superuser: Any
 ) -> None:
     add_job_type(target=target)
@@ -195,7 +195,7 @@ def test_an_item_that_may_have_acted_needs_two_persons_to_replace_and_is_unknown
     if target == "C":  # a late call may arrive even after such an answer
         protocol.note_reconcile(second, verdict="did_not_happen", evidence={})
     protocol.quarantine(second, reason=QuarantineReason.UNPARSEABLE)
-    assert act(pia, "replace", first.op_digest, seen(tenants[0])).because == "second_person_needed"
+    assert act(pia, "replace", first.op_digest, seen(tenants[0])).because == "reject_first"
     assert act(pia, "reject", first.op_digest, seen(tenants[0])).state_now == "unknown"
 
 

@@ -7,7 +7,7 @@ import pytest
 from fencewatch.workitems import protocol
 from fencewatch.workitems.states import State
 from tests.factories import plain_worker
-from tests.factories.actions import act_on, answer_waiting_run
+from tests.factories.actions import act_on, answer_waiting_run, rule_out
 from tests.factories.failovers import redefine
 from tests.factories.items import (
     JOB_TYPE,
@@ -107,10 +107,12 @@ def test_a_redrive_after_the_late_success_of_a_lost_claim_is_the_second_effect(
 def test_a_lost_claims_effect_that_is_found_after_its_replacement_ran_is_the_second(
     tenants: tuple[str, str], ada: Any, pia: Any, paul: Any, superuser: Any
 ) -> None:
-    add_job_type()
+    add_job_type(reconciles=False, no_reconciler_because="not written yet")
     first = quarantine(tenants[0], "op-1")
     redefine(superuser, "timeline", (first.fence >> 32) + 1)
+    rule_out(superuser, pia, tenants[0])
     assert decide(paul, request_verb(pia, "replace", tenants[0], "op-1")).state_now == "unknown"
+    add_job_type()
     protocol.complete(begin_again(), outcome_code="sent")
     assert act_on(ada, "reconcile", first).outcome == "applied"
     assert doubles(superuser) == []
