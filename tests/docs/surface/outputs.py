@@ -151,8 +151,11 @@ def _of_batches(client: Client, tenant: str) -> Iterator[str]:
     for verb in ("start", "pause", "resume", "cancel"):
         yield from _run(f"batch {verb}", made["batch"], *["--reason", "why"] * (verb == "start"))[1]
     made, _ = _run("batch new", "verdict", "--state", "unknown")
-    _run("batch start", made["batch"], "--reason", "why", "--verdict", "cannot_tell")
+    declined, _ = _run("batch new", "verdict", "--state", "unknown")
+    for one in (declined, made):
+        _run("batch start", one["batch"], "--reason", "why", "--verdict", "cannot_tell")
     with _as(add_person("bob", tenant)):
+        yield from _run("batch decline", declined["batch"], "--reason", "why")[1]
         yield from _run("batch agree", made["batch"], "--reason", "why")[1]
 
 
