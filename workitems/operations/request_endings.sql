@@ -54,13 +54,14 @@ LANGUAGE sql STABLE BEGIN ATOMIC
                         WHERE e.item_id = of_item AND e.at > d.at AND e.verb = d.verb);
 END;
 
--- True if a second approver has declined this action, or the rerun for which this action would only prepare.
+-- True if a second approver has declined this action, or a rerun that this action would bring about or prepare.
 CREATE OR REPLACE FUNCTION fencewatch.is_declined(of_verb text, w fencewatch.work_item) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 BEGIN
     RETURN EXISTS (SELECT FROM fencewatch.standing_declines(w.item_id, w.op_digest) d
                     WHERE d.verb = of_verb
-                       OR d.verb IN ('redrive', 'approve') AND of_verb IN ('reconcile', 'verdict', 'check'));
+                       OR d.verb IN ('redrive', 'run_elsewhere', 'approve')
+                          AND of_verb IN ('redrive', 'run_elsewhere', 'reconcile', 'verdict', 'check'));
 END $$;
 
 -- The standing declines of those of these items that the user may see, and that have not ended.

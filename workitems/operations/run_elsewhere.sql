@@ -9,16 +9,6 @@ BEGIN
     RETURN (SELECT m.facts ->> 'rerun_command' FROM fencewatch.mirrored_row m WHERE m.item_id = of_item);
 END $$;
 
--- Until when an item is left to that command, or null if it is not now. Any later decision or change of the row ends
--- that, by raising the fence. So does the hour's end: a row that leaves later may have been pruned without a run.
-CREATE OR REPLACE FUNCTION fencewatch.left_to_command_until(of_item bigint, of_fence bigint) RETURNS timestamptz
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
-BEGIN   -- PL/pgSQL keeps the plan over all parts of the history
-    RETURN (SELECT max(e.at) + interval '1 hour' FROM fencewatch.work_event e
-             WHERE e.item_id = of_item AND e.fence = of_fence AND e.verb = 'run_elsewhere'
-               AND e.at > clock_timestamp() - interval '1 hour');
-END $$;
-
 -- Record that the user will rerun an unknown item's row by its library's command. The new fence uses up the verdict.
 CREATE OR REPLACE FUNCTION fencewatch.run_elsewhere(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$

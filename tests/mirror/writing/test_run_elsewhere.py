@@ -116,6 +116,18 @@ def test_a_job_that_has_failed_again_is_no_longer_left_to_the_command(start, tea
     assert attached.alarms() == {"signed": "vanished"}
 
 
+def test_after_a_decline_no_verdict_is_suggested_that_would_prepare_it_again(start):
+    attached = start("signed")
+    attached.deny("signed")
+    attached.send(attached.form("signed", "run_elsewhere"))
+    attached.send(_form(attached.ben.get("/requests/").text, "/decline/"), attached.ben, reason="do not charge")
+    attached.team.superuser.execute("UPDATE work_item SET fence = fence + 1")
+    attached.scan()
+    attached.let_settle()
+    page = attached.text(attached.page("signed"))
+    assert ("do not charge" in page, "record what you find" in page) == (True, False)
+
+
 def test_a_role_that_may_not_run_a_job_again_may_not_run_it_elsewhere(start):
     attached = start("signed")
     attached.deny("signed")

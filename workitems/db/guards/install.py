@@ -48,6 +48,7 @@ FILES = (
     "mirror/store/identities.sql",
     "mirror/store/flow.sql",
     "mirror/store/hits.sql",
+    "db/guards/visible_names.sql",
     "mirror/store/names_in_use.sql",
     "protocol/keys.sql",
     "protocol/payloads.sql",

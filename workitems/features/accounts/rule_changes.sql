@@ -192,9 +192,8 @@ END $$;
 CREATE OR REPLACE FUNCTION fencewatch.rests_on_rule(b fencewatch.batch, was text, rule text) RETURNS boolean
 LANGUAGE sql IMMUTABLE
 RETURN CASE WHEN was = rule THEN false
-            WHEN was = 'harmless'
-                 AND coalesce(b.given ->> 'then', b.verb) IN ('redrive', 'run_elsewhere', 'abandon', 'reject', 'run_now')
-            THEN true
+            WHEN was = 'harmless' AND coalesce(b.given ->> 'then', b.verb)
+                                      IN ('redrive', 'run_elsewhere', 'abandon', 'reject', 'run_now') THEN true
             WHEN coalesce(b.given ->> 'then', b.verb) NOT IN ('redrive', 'run_elsewhere', 'approve') THEN false
             WHEN rule = 'two' THEN NOT b.takes_two
             ELSE was = 'two' AND b.takes_two AND b.stage IN ('preview', 'asked') END;

@@ -38,6 +38,16 @@ SELECT was.state = 'gone' AND r.payload_hash = was.payload_hash
        AND (r.facts IS NULL OR m.row_state = 'unmapped' OR r.state IN ('unknown', 'quarantined'))
 $$;
 
+-- Until when a user has left an item to its queue's command (run_elsewhere), or null. Any later decision or change of
+-- the row ends that, by raising the fence. So does the hour's end: a row that leaves later may have been pruned.
+CREATE OR REPLACE FUNCTION fencewatch.left_to_command_until(of_item bigint, of_fence bigint) RETURNS timestamptz
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN   -- PL/pgSQL keeps the plan over all parts of the history
+    RETURN (SELECT max(e.at) + interval '1 hour' FROM fencewatch.work_event e
+             WHERE e.item_id = of_item AND e.fence = of_fence AND e.verb = 'run_elsewhere'
+               AND e.at > clock_timestamp() - interval '1 hour');
+END $$;
+
 -- The alarm that a reading raises about an item, or null. A claimed or queued row may vanish, because some queues
 -- delete what succeeds.
 CREATE OR REPLACE FUNCTION fencewatch.alarm_of(
