@@ -3,7 +3,7 @@ from django.db import migrations
 from fencewatch.workitems.migrating import AddIndex
 
 NAME_IN_USE = """
--- The names that have occurred in each tenant of an attached table (mirror/store/names_in_use.sql). A row may be there
+-- The names that have occurred in each tenant of an attached table (db/guards/visible_names.sql). A row may be there
 -- twice: with a unique key, a scan and an action that meet the same new name would wait for each other.
 CREATE TABLE IF NOT EXISTS fencewatch.name_in_use (
     tenant_digest bytea NOT NULL,

@@ -148,9 +148,10 @@ def changed(on_call: OnCall) -> dict[str, str]:
 
 
 def take_stalled_and_let_settle(on_call: OnCall) -> set[str]:
-    """Return the jobs that are then unknown."""
+    """Return the jobs that are then unknown. A quarantined job stays in its settle time, and so takes no verdict."""
     assert on_call.do("take", but="healthy") == STALLED & on_call.jobs.keys()
-    on_call.attached.let_settle()
+    for name in on_call.jobs.keys() - {"quarantined"}:
+        on_call.attached.let_settle(only=on_call.jobs[name])
     return (STALLED | {"dead"}) & on_call.jobs.keys()
 
 
@@ -192,7 +193,8 @@ def test_each_job_shows_its_true_state_and_goes_its_way_if_nobody_acts(incident,
 @main_cell
 @one_by_one_and_in_batches
 def test_a_job_that_happened_succeeds_without_another_run(incident, queue, on_call) -> None:
-    unknown = take_stalled_and_let_settle(on_call)
+    unknown = take_stalled_and_let_settle(on_call) | incident.among("quarantined")
+    on_call.attached.let_settle()
     queue.bank.payments += [on_call.jobs[name] for name in unknown]
     assert on_call.do("happened") == unknown
     assert changed(on_call) == dict.fromkeys(unknown, "succeeded")
