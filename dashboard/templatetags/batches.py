@@ -163,6 +163,12 @@ def stage_word(stage: str) -> str:
     return STAGES.get(stage, stage)
 
 
+@register.filter
+def batch_stage_word(batch: Batch) -> str:
+    """Return the label of a batch's stage, or say that a second approver has declined it."""
+    return "Declined" if "declined" in batch.notes else stage_word(stage_of(batch))
+
+
 @register.simple_tag
 def batch_bar(progress: Progress) -> SafeString:
     """Render a batch's progress bar, with one segment for each kind of result, such as done or failed."""

@@ -120,6 +120,7 @@ MAY_CALL: dict[str, set[str]] = {
     "web": {
         *("rules_in_force", "rule_status", "rule_requests", "asks_for_default_rule", "change_rule"),
         *("has_second_approver", "lacking_approver", "cautions_about", "awaiting_exit", "follow_ups_of"),
+        *("declines_of", "declines_about", "changes_since", "with_lost_attempts", "left_to_commands", "labelled_by_id"),
         *("searchable_tenants", "unsearchable_types", "search_payloads", "enter_hits"),
         *("table_bars", "alarms", "alarm_counts", "vanished_rows"),
         *("counted_old_rows", "unreadable_items", "visible_retrying_work", "visible_names", "producer_teams"),

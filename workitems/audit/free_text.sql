@@ -12,12 +12,13 @@ CREATE OR REPLACE FUNCTION fencewatch.id_hash(id text) RETURNS bigint
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN hashtextextended(fencewatch.folded_id(id), 0);
 
--- The form of a folded id: `order-#` for order-1007, `inv#` for inv1007, and `#` for a UUID, a number or a random word.
--- An email address becomes `@#`. The index mirrored_row_by_form has this expression.
+-- The form of a folded id: `order-#` for order-1007, `inv#` for inv1007, `#` for a UUID or a random word, and `0` for a
+-- number. An email address becomes `@#`. The index mirrored_row_by_form has this expression.
 CREATE OR REPLACE FUNCTION fencewatch.id_form(id text) RETURNS text
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
-RETURN regexp_replace(id, '^([a-z]+)[0-9]+$|[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}'
-                          '|[a-z0-9._+-]+(@)[a-z0-9.-]+|[a-z0-9]*[0-9][a-z0-9]*', '\1\2#', 'g');
+RETURN CASE WHEN id ~ '^[0-9]+$' THEN '0'
+            ELSE regexp_replace(id, '^([a-z]+)[0-9]+$|[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}'
+                                    '|[a-z0-9._+-]+(@)[a-z0-9.-]+|[a-z0-9]*[0-9][a-z0-9]*', '\1\2#', 'g') END;
 
 -- Decode the percent escapes of printable ASCII characters, as in a URL.
 CREATE OR REPLACE FUNCTION fencewatch.unescaped(what text) RETURNS text

@@ -12,7 +12,10 @@ FOLDED = "btrim(lower(operation_id), '#/=_-.:(){}[]<>')"
 PARTS = (
     "^([a-z]+)[0-9]+$|[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[a-z0-9._+-]+(@)[a-z0-9.-]+|[a-z0-9]*[0-9][a-z0-9]*"
 )
-FORM = rf"hashtextextended(regexp_replace({FOLDED}, '{PARTS}', '\1\2#', 'g'), 0)"
+FORM = (
+    f"hashtextextended(CASE WHEN {FOLDED} ~ '^[0-9]+$' THEN '0'"
+    rf" ELSE regexp_replace({FOLDED}, '{PARTS}', '\1\2#', 'g') END, 0)"
+)
 # Under a mapping, an action has left an item without a label if it could not write the row's outcome code.
 RELABEL = """
 UPDATE fencewatch.mirrored_row m SET relabel_at = '-infinity'

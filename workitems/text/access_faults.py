@@ -15,7 +15,7 @@ class Reason(NamedTuple):
 REASONS = {
     "password_refused": Reason(
         "The table's server refuses the password: it has changed or expired, or its role is gone.",
-        "Restart Fencewatch with the current password, or extend the role's VALID UNTIL.",
+        "Restart Fencewatch with the current password in PGPASSWORD, or extend the role's VALID UNTIL.",
         ("password authentication failed", "SASL authentication failed", "no password supplied"),
     ),
     "login_disabled": Reason(

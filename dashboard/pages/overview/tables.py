@@ -140,11 +140,12 @@ class CausesTable(Table):
         is_next = step is None or button == button_for(record, step.verb, [record.verb])
         if button and record.open_batch and record.open_batch.stage == "running":
             return link(record, "button", reverse("batch", args=[record.open_batch.batch_id]), "Batch runs")
-        if button and (is_next or (step and not step.verb)):  # while the oldest item waits, others may not
+        is_for_user = step is not None and (bool(step.verb) or step.code in ("declined", "command"))
+        if button and (is_next or not is_for_user):  # while the oldest item waits, others may not
             return button.html(self.context["csrf"], is_primary=is_next)
         label = "Run again or cancel" if step and step.verb == "redrive" else step.label if step else ""
         url = f"{self.urls[record.database]['cause']}?{record.query}"
-        return link(record, "button bare", url, label if record.is_mine and step and step.verb else "Open")
+        return link(record, "button bare", url, label if record.is_mine and is_for_user else "Open")
 
 
 class WatchedCausesTable(CausesTable):

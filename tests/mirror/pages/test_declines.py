@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from tests.factories.api_client import api_of
 from tests.fixtures.attach_folder import _form, words
 from tests.mirror.attached import Attached
 from tests.mirror.libraries.oban import ElixirOban
@@ -71,6 +72,11 @@ def test_a_batch_is_declined_with_a_reason_which_its_jobs_and_the_next_batch_sho
     assert all(NO in attached.text(path) for path in (first, *map(attached.page, jobs)))
     assert 'data-step="declined"' in attached.ada.get(attached.page(jobs[0])).text
     assert (NO in attached.text(attached.page(other)), set(attached.items().values())) == (False, {"unknown"})
+
+    assert ("Declined" in attached.text("/batches/"), "Try the other" in attached.text(first)) == (True, False)
+    (entry,) = api_of(attached.people["ada"]).get("audit-entries", verb="decline_batch").json()["entries"]
+    assert (entry["who_name"], entry["approved_by"]) == ("ben", None)
+    assert "Discuss the decline" in attached.text("/")
 
     second = preview(attached, [*jobs, other])
     assert "ben declined Run again for 2 of these jobs" in attached.text(second)

@@ -178,6 +178,7 @@ def test_a_text_is_refused_for_the_form_of_the_ids_in_the_writers_tenants(team: 
         *("INC-4711 of 2027-01-09T06:00:00Z, HTTP 502, commit 3f9a2c1b, 1,250 jobs", "ask ada@example.org"),
         *(
             "ticket 1234567890123",
+            "waited 30minutes for commit 3f9a2c1b7",
             "dunning-7",
             f"op_AB2C-D3EF-GH4J-KL5M {digest.hex()}",
             f"see /batches/{ORDER[:-1]}0/",
@@ -191,3 +192,14 @@ def test_a_text_is_refused_for_the_form_of_the_ids_in_the_writers_tenants(team: 
 
     assert {text: refusal(text) for text in refused} == dict.fromkeys(refused, "reason_names_the_item")
     assert {text: refusal(text) for text in allowed} == dict.fromkeys(allowed)
+
+
+def test_the_index_of_forms_has_the_expression_of_its_function(attach) -> None:
+    ours = attach().ours
+    with ours.transaction():
+        ours.execute("SET LOCAL enable_seqscan = off")
+        plan = ours.execute(
+            "EXPLAIN SELECT FROM mirrored_row"
+            " WHERE hashtextextended(id_form(folded_id(operation_id)), 0) = 1 AND tombstone IS NULL"
+        ).fetchall()
+    assert ("mirrored_row_by_form" in str(plan), "Index Cond" in str(plan)) == (True, True)

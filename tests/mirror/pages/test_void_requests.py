@@ -8,9 +8,10 @@ from django.conf import settings
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.features.retention import erasures
-from tests.factories import batches, failovers
+from tests.factories import batches, failovers, oidc
 from tests.factories.administrators import add_administrator, administer, let_end, tenant_digest
 from tests.factories.links import just_signed_in
+from tests.factories.people import add_person, signed_in
 from tests.fixtures.attach_folder import WHY, _form, words
 from tests.mirror.attached import Attached
 from tests.mirror.queues import MAILS
@@ -157,3 +158,36 @@ def test_nobody_agrees_to_a_batch_that_would_run_nothing(attached, obstacle: str
     assert answer.status_code == 422, words(answer)
     agreements = "SELECT outcome, outcome_reason FROM audit_entry WHERE verb = 'agree_to_batch'"
     assert attached.ours.execute(agreements).fetchall() == [("refused", code)]
+
+
+def endings(attached: Attached) -> list[str | None]:
+    return [ended for (ended,) in attached.ours.execute("SELECT ended_as FROM second_person_request")]
+
+
+def test_a_promotion_at_single_sign_on_keeps_a_request_and_a_demotion_ends_it(team: Team, attach) -> None:
+    team.add("unknown")
+    attached = attach()
+    attached.let_settle()
+    with oidc.running() as provider, provider.settings():
+        oidc.command("group", "add", "ops", "operator", "--tenant", "acme")
+        oidc.command("group", "add", "leads", "operator", "--all-tenants")
+        oidc.command("group", "add", "guests", "viewer", "--all-tenants")
+        provider.put("olga", "ops")
+        olga = provider.browser("olga")
+        attached.send(attached.form("unknown-1", "verdict", olga), olga, verdict="did_not_happen+redrive")
+        for group, ended in (("leads", None), ("guests", "void")):
+            provider.put("olga", group)
+            provider.browser("olga")
+            assert endings(attached) == [ended]
+
+
+def test_a_further_role_keeps_an_approvers_request_for_a_verdict(team: Team, attach) -> None:
+    team.add("quarantined")
+    team.run("UPDATE work_item SET fence = 1, attempts = 1")
+    attached = attach()
+    attached.declare('[job_types.payout]\nsecond_person = ["verdict"]\n')
+    attached.let_settle()
+    cleo = signed_in(user := add_person("cleo", "acme", role="approver"))
+    attached.send(attached.form("quarantined-1", "verdict", cleo), cleo, verdict="happened", evidence="the statement")
+    add_membership(user_id=user.pk, tenant_id="acme", role="viewer")
+    assert endings(attached) == [None]

@@ -226,7 +226,10 @@ BEGIN
     SELECT i.user_id INTO person
       FROM fencewatch.oidc_identity i
      WHERE i.issuer = asked.issuer AND i.subject = asked.subject AND i.unlinked_at IS NULL;
-    PERFORM fencewatch.trim_group_rights(person, claimed);
+    -- An account that enters loses its old rights after it has its new ones, or a promotion would end its requests.
+    PERFORM fencewatch.trim_group_rights(person, claimed)
+      WHERE asked.link_to IS NOT NULL
+         OR EXISTS (SELECT FROM fencewatch.auth_user u WHERE u.id = person AND NOT u.is_active);
     UPDATE fencewatch.oidc_identity i SET groups = claimed
      WHERE i.user_id = person AND i.unlinked_at IS NULL AND i.groups <> claimed;
 
@@ -275,6 +278,7 @@ BEGIN
     PERFORM CASE WHEN r.role IS NULL THEN fencewatch.put_team_member(person, r.team, until, r.group_name)
                  ELSE fencewatch.put_membership(person, r.tenant_id, r.role, until, r.group_name) END
        FROM fencewatch.rights_of_groups(claimed) r;
+    PERFORM fencewatch.trim_group_rights(person, claimed);
     IF asked.invitation IS NULL AND asked.link_to IS NULL
        AND NOT fencewatch.has_a_role(person, by_hand => false) THEN
         fault := 'no_role';

@@ -26,8 +26,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
            SET ended_at = clock_timestamp(), ended_xid = pg_current_xact_id(), ended_as = 'void'
          WHERE r.ended_at IS NULL
            AND CASE WHEN r.requested_by = coalesce(of_user, r.requested_by) AND r.expires_at > clock_timestamp()
-                    THEN fencewatch.is_void(r.requested_by, r.requested_at, fencewatch.not_theirs(
-                             r.verb, r.tenant_digest, r.job_type, r.requested_by)) END
+                    THEN fencewatch.is_void(r.requested_by, r.requested_at, fencewatch.not_theirs_in(
+                             r.state, r.verb, r.tenant_digest, r.job_type, r.requested_by)) END
         RETURNING *)
     SELECT fencewatch.enter_void(e.requested_by, e.verb, jsonb_build_object('request', e.request_id), e.tenant_digest,
                                  e.op_digest)

@@ -52,7 +52,7 @@ _COLUMNS = (
     "     AND v.entry_id < e.entry_id AND e.subject -> 'safe_to_repeat' IS NULL)"
 )
 # In these entries, a user has turned another's request down or taken it back.
-_NO_APPROVALS = ("decline", "withdraw", "rule_decline", "withdraw_lossless")
+_NO_APPROVALS = ("decline", "decline_batch", "withdraw", "rule_decline", "withdraw_lossless")
 # Entries keep the digest that their item had before a key rotation, or before its attached table got tenants.
 _OF_ITEM = """
 (e.op_digest = ANY (ARRAY(SELECT f.former FROM fencewatch.former_digest f WHERE f.op_digest = %(item)s) || %(item)s::bytea)
