@@ -206,8 +206,8 @@ def became(part: Part | Any, batch: Batch) -> str:
         now = f"now {state_word(part.because).lower()}" if part.because else "somebody decided about it"
         return f"It had changed: {now}. Nothing was done"
     verb = batch.given.get("then", batch.verb)
-    if (part.result, part.because, verb) == ("done", "unknown", "run_elsewhere"):
-        return "It is left to your queue’s command, which its page names"
+    if part.result == "done" and (part.because, verb) in (("unknown", "run_elsewhere"), ("quarantined", "approve")):
+        return "It is left to your queue’s command"
     if (part.result, part.because) == ("done", "unknown") and batch.verb not in ("verdict", "confirm_exit"):
         return "It may have acted, so it is unknown"
     if (part.result, part.because, verb) == ("done", "failed_terminal", "abandon"):

@@ -91,6 +91,10 @@ BEGIN
         RETURN;
     END IF;
     PERFORM fencewatch.add_to_subject(fencewatch.about_rule(press.item) - 'safe_to_repeat');
+    IF fencewatch.name_command(press.item) THEN
+        press := fencewatch.approve_for_command(press);
+        RETURN;
+    END IF;
     UPDATE fencewatch.work_item w
        SET state = 'queued',
            fence = w.fence + 1,

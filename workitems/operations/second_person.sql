@@ -204,7 +204,7 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
                       AND r.ended_at IS NULL
                       AND fencewatch.waits(r))
         OR fencewatch.batch_holds(of_item, of_fence)
-        OR fencewatch.left_to_command_until(of_item, of_fence) IS NOT NULL
+        OR (fencewatch.left_to_command(of_item, of_fence)).until IS NOT NULL
 $$;
 
 -- Fill in a decision's subject: the item as the requester saw it. Row-level security hides other tenants' requests.

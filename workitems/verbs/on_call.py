@@ -125,9 +125,9 @@ ON_CALL = (
         code="run_elsewhere",
         button="Run elsewhere",
         submit="I will run it elsewhere",
-        does="lets you run it again with your queue’s own command",
+        does="leaves the rerun to your queue’s own command",
         done="Left to your queue’s command",
-        next="Run that command within an hour.",
+        next="Whoever asked for this must run that command within an hour.",
         effect="Records that the user will run the item again with its queue's own command. For an hour, its row may leave"
         " the table without an alarm. The item stays `unknown` until it does.",
         condition="The table is attached. Fencewatch cannot run the row again, but its profile has a `rerun_command` for"
@@ -144,7 +144,7 @@ ON_CALL = (
         works_on_mirror=True,
         needs_mirror=True,
         command="record that you will run an item again with its queue's own command, on an attached table",
-        refusals={"no_rerun_command": "Only for a job that its queue's command can run again, and Fencewatch cannot."},
+        refusals={"no_rerun_command": "Fencewatch can run this job again itself, or its queue's command cannot."},
     ),
     Verb(
         code="run_now",

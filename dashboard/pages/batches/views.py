@@ -1,6 +1,6 @@
 """Views for the list of batches and for one batch's preview, progress and result."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 from uuid import UUID
 
@@ -29,6 +29,7 @@ from fencewatch.dashboard.services import batches as service
 from fencewatch.dashboard.services.fan_out import Parts
 from fencewatch.dashboard.services.statuses import status_of
 from fencewatch.dashboard.templatetags.batches import NO_LIMIT, became, item_outcome_word, kind_word, will_be
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.identifiers import fence_cell
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations.actions import ActionResult
@@ -47,6 +48,7 @@ from fencewatch.workitems.queries.batches.batches import Progress, kind_of
 from fencewatch.workitems.queries.batches.stuck_batches import StuckBatch, stuck_batches
 from fencewatch.workitems.queries.common.job_facts import HARMLESS, TWO, JobFacts
 from fencewatch.workitems.queries.common.reading import database_clock, in_parts, stamp_of
+from fencewatch.workitems.queries.work.next_step import Step, left_to_commands
 from fencewatch.workitems.states import State
 from fencewatch.workitems.text.spreadsheets import csv_lines
 from fencewatch.workitems.verbs import ON_BATCHES, VERBS
@@ -210,6 +212,13 @@ def _lacking_approver(of: Batch, then: Mapping[str, bool]) -> list[JobFacts | No
     return [*by_rule[:3]] or ([None] if found else [])
 
 
+def _left_step(of: Batch, members: Sequence[batches.Member]) -> Step | None:
+    """Return the step of the first of these items that the batch has left to its queue's own command, if any."""
+    if not (of.started_at and is_mirror() and of.given.get("then", of.verb) in ("run_elsewhere", "approve")):
+        return None
+    return next(iter(left_to_commands([bytes.fromhex(member.full) for member in members]).values()), None)
+
+
 def _may_be_harmless(of: Batch) -> str:
     """For a preview of taking jobs from their workers, return their one job type if the user could call it harmless."""
     if of.stage != "preview" or of.verb != "revoke" or not (name := batches.only_job_type(of)):
@@ -268,6 +277,7 @@ def _context(
         "verb": VERBS[of.verb],
         "forms": {verb: form_for(verb) for verb in buttons},
         "declines": declines,
+        "left_step": _left_step(of, members),
         "hash": items_hash,
         "asks_exit": lambda: worker_exit.is_asked_for_batch(request, of, then="redrive"),
         "follow_ups": then,

@@ -3,6 +3,7 @@
 import datetime
 from collections.abc import Callable
 from typing import Any
+from urllib.parse import urlencode
 
 from django.contrib import messages
 from django.http import HttpResponse, QueryDict
@@ -190,6 +191,7 @@ def _step(request: PersonRequest, cause: Waiting, details: Details) -> dict[str,
         "leading": leading,
         "step": step,
         "with_step": with_step,
+        "list_query": urlencode(cause.filters),
         "may_act": verb in allowed,
         "samples": details.first[:SAMPLES] if "reveal" in allowed and cause.state != STALLED else (),
         "running": running,

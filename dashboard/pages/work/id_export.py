@@ -28,7 +28,7 @@ from fencewatch.workitems.identifiers import parse_full
 from fencewatch.workitems.queries.common.scope import BadFilter
 
 VERB = "export_ids"
-CHOOSING = (*FIELDS, "item", "batch")
+CHOOSING = (*FIELDS, "item", "batch", "only")
 _OF_FORMS = ("csrfmiddlewaretoken", "position", "verb", "token", "reason", "format")
 _STATUS = {
     "not_permitted": 403,
@@ -114,8 +114,15 @@ def _form(request: HttpRequest, *, tried: str = "") -> HttpResponseBase:
 
 
 def _selection(data: QueryDict) -> Selection:
-    """Read the items to export from a form: ticked items, else a batch, else the list. Raise BadFilter."""
-    filters = filters_in(data, besides=("item", "batch", *_OF_FORMS))
+    """Read the items to export from a form. Raise BadFilter."""
+    if data.get("only", "left") != "left":
+        raise BadFilter("only takes the value left.")
+    return replace(_all_chosen(data), only_left="only" in data)
+
+
+def _all_chosen(data: QueryDict) -> Selection:
+    """Return the ticked items, else a batch, else the list."""
+    filters = filters_in(data, besides=("item", "batch", "only", *_OF_FORMS))
     try:
         if ticked := data.getlist("item"):
             return Selection(text="selected items", digests=tuple(parse_full(one.partition(":")[0]) for one in ticked))

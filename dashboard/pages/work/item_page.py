@@ -76,6 +76,7 @@ def item_context(
         "wait_ends": step and (step.until or (step.code == "settle_time" and _settles_at(offers))),
         "is_paused": bool(step and item.held and step.code not in ("pause", "provider") and _may_run_again(item)),
         "may_be_alive": may_be_alive,
+        "needs_command": any(offer.verb == "run_elsewhere" for offer in offers),
         "lacks_approver": _lacks_approver(item, forms),
         "is_shared": bool(step and item.shares_identity and "identity_shared" not in _barring(item)),
         "may_be_done": may_be_alive or _may_be_done(item),

@@ -136,6 +136,32 @@ def test_no_wrong_lookup_gives_a_verdict_and_a_right_one_settles_every_job(team,
     assert written == {number for number, (_, verdict) in expected.items() if verdict == YES}
 
 
+@pytest.mark.parametrize(
+    ("condition", "verdicts_wanted"),
+    [
+        ("customer = :customer AND month = :month", {2: YES, 3: NO}),
+        ("customer = :customer AND CAST(:month AS text) <> ''", {2: DOUBT, 3: DOUBT}),
+        ("customer = :customer OR month = :month", {2: DOUBT, 3: DOUBT}),
+    ],
+    ids=["right", "ignores the month", "takes either"],
+)
+def test_a_lookup_must_heed_each_column_of_its_key(team, attach, monkeypatch, condition, verdicts_wanted):
+    team.run(f"""{TABLES};
+        ALTER TABLE jobs ADD customer text DEFAULT 'cus_ada12345', ADD month text;
+        ALTER TABLE payment ADD customer text DEFAULT 'cus_ada12345', ADD month text""")
+    monkeypatch.setenv("SHOP", team.url)
+    for number, status, account in ((1, "succeeded", "live"), (2, "unknown", "live"), (3, "unknown", None)):
+        add_job(team, "invoice", status, number=number, paid_in=account)
+    team.run("UPDATE jobs SET month = '2026-0' || id; UPDATE payment SET month = '2026-0' || id")
+    query = f"SELECT 'paid' FROM payment WHERE to_date(:month, 'YYYY-MM') IS NOT NULL AND ({condition}) LIMIT 1"
+    text = (
+        f'[job_types.invoice.reconcile]\n{COMMON}database = "${{SHOP}}"\nmatch = "query"\nquery = "{query}"\n'
+        'unique = ["customer", "month"]\nsame_for_all_attempts = ["customer", "month"]'
+    )
+    Keeper(attached := attach(profile=PROFILE), text).ask()
+    assert verdicts(attached) == verdicts_wanted
+
+
 def test_the_first_refund_of_a_charge_does_not_settle_a_second_after_its_row_was_pruned(team, attach, monkeypatch):
     team.run(TABLES)
     monkeypatch.setenv("SHOP", team.url)

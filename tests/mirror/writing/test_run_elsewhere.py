@@ -31,7 +31,8 @@ updated_at = "updated_at"
 tenant_id = "tenant_id"
 operation_id = "operation_id"
 why_not_requeue = '''
-CASE WHEN operation_id ~ 'signed' THEN 'It is signed. Run it elsewhere.' WHEN operation_id = 'doomed' THEN 'No.' END'''
+CASE WHEN operation_id ~ 'signed' AND NOT EXISTS (SELECT FROM work_item w WHERE w.operation_id = 'key') THEN
+     'It is signed. Run it elsewhere.' WHEN operation_id = 'doomed' THEN 'No.' END'''
 rerun_command = "'{COMMAND}'"
 [write]
 park = "state = 'unknown', lease_owner = NULL, lease_expires_at = NULL"
@@ -57,9 +58,9 @@ def delete(attached, *operations):
     attached.scan()
 
 
-def cause_page(attached):
+def cause_path(attached):
     (link,) = set(re.findall(r'href="(/causes/\?[^"#]*)', attached.ada.get("/").text))
-    return attached.text(html.unescape(link))
+    return html.unescape(link)
 
 
 def test_it_is_offered_only_where_the_command_can_rerun_a_row_and_fencewatch_cannot(start):
@@ -128,6 +129,35 @@ def test_after_a_decline_no_verdict_is_suggested_that_would_prepare_it_again(sta
     assert ("do not charge" in page, "record what you find" in page) == (True, False)
 
 
+def test_a_job_stays_left_to_the_command_if_fencewatch_could_rerun_it_after_all(start, team):
+    attached = start("signed")
+    attached.deny("signed")
+    attached.act("signed", "run_elsewhere")
+    add(team, "queued", "key")
+    attached.ours.execute("UPDATE mirrored_row SET relabel_at = relabel_at - interval '1 minute'")
+    attached.scan()
+    assert attached.ours.execute("SELECT FROM mirrored_row WHERE facts ? 'rerun_command'").rowcount == 0
+    assert COMMAND in attached.text(attached.page("signed"))
+    delete(attached, "signed")
+    assert attached.alarms() == {}
+
+
+@pytest.mark.parametrize("is_rejected", [False, True])
+def test_approving_a_quarantined_job_leaves_it_to_the_command_too(start, is_rejected):
+    attached = start("signed", profile=PROFILE.replace("[read]", '[read]\ninvalid_payload = "true"'))
+    if is_rejected:
+        attached.act("signed", "reject")
+        attached.let_settle()
+    assert attached.form("signed", "approve") is None
+    attached.deny("signed")
+    assert "This page then names your queue’s own command" in attached.text(attached.page("signed"))
+    attached.act("signed", "approve")
+    assert f"Run {COMMAND} now" in attached.text(attached.page("signed"))
+    assert attached.entries("signed")[-1] == ("approve", "applied")
+    delete(attached, "signed")
+    assert (attached.items(), attached.alarms()) == ({"signed": "gone"}, {})
+
+
 def test_a_role_that_may_not_run_a_job_again_may_not_run_it_elsewhere(start):
     attached = start("signed")
     attached.deny("signed")
@@ -150,10 +180,10 @@ def test_the_last_lookup_stops_it_if_the_effect_has_arrived(start, provider, mon
     assert (attached.items()[late], COMMAND in attached.text(attached.page(unpaid))) == ("succeeded", True)
 
 
-def test_a_cause_and_its_batch_offer_it_in_place_of_cancel(start):
+def test_a_cause_and_its_batch_offer_it_and_then_export_only_the_jobs_that_were_left(start, team):
     attached = start(*(jobs := ("signed_1", "signed_2", "signed_3")))
     attached.deny("signed_1")
-    assert "I will run them elsewhere" in cause_page(attached)
+    assert "I will run them elsewhere" in attached.text(cause_path(attached))
     page = attached.ada.post("/batches/new/", {"verb": "verdict", "item": [attached.digest(j).hex() for j in jobs]}).url
     preview = attached.ada.get(page)
     assert (OFFER in words(preview), "did_not_happen+redrive" in preview.text) == (True, False)
@@ -161,6 +191,11 @@ def test_a_cause_and_its_batch_offer_it_in_place_of_cancel(start):
     assert attached.send(_form(attached.ben.get(page).text, "/agree/"), attached.ben).status_code == 303
     attached.run_batches(6)
     assert batches.standing(attached.ours, page.split("/")[2])[0] == "ended"
-    assert "It is left to your queue’s command" in attached.text(page)
+    add(team, "unknown", "signed_later", hours=0)
+    attached.scan()
+    for path in (page, cause_path(attached)):
+        answer = attached.ada.get(path)
+        (link,) = re.findall(r'href="([^"]*only=left[^"]*)"', answer.text)
+        assert (COMMAND in words(answer), "ids of 3 items" in attached.text(html.unescape(link))) == (True, True)
     delete(attached, *jobs)
-    assert (set(attached.items().values()), attached.alarms()) == ({"gone"}, {})
+    assert ({attached.items()[job] for job in jobs}, attached.alarms()) == ({"gone"}, {})

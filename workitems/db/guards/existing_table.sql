@@ -185,7 +185,8 @@ BEGIN
                                 AND (m.facts -> 'is_parked')::boolean IS NOT TRUE
                         THEN 'not_in_profile'
                         WHEN m.facts -> 'why_not' ? CASE
-                                 WHEN of_verb IN ('redrive', 'approve') THEN 'requeue'
+                                 WHEN of_verb = 'redrive' OR of_verb = 'approve' AND NOT m.facts ? 'rerun_command'
+                                 THEN 'requeue'
                                  WHEN of_verb IN ('revoke', 'abandon', 'reject')
                                       AND NOT (m.facts -> 'is_parked')::boolean THEN 'park' END
                         THEN 'unsafe_for_row'

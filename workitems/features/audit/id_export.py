@@ -22,6 +22,7 @@ from fencewatch.workitems.queries.common.scope import Filters, Scope
 from fencewatch.workitems.queries.common.stored import stored_items
 from fencewatch.workitems.queries.work import lists
 from fencewatch.workitems.queries.work.find import current_digests
+from fencewatch.workitems.queries.work.next_step import left_to_commands
 
 MAX_ITEMS = 10_000  # items in one export; `fencewatch.export_ids_refusal` has the same limit
 REFUSALS = {
@@ -84,6 +85,7 @@ class Selection:
     batch: UUID | None = None
     digests: tuple[bytes, ...] = ()
     filters: Filters | None = None
+    only_left: bool = False  # only the items that are left to their queue's own command
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -113,6 +115,10 @@ def part_of(selection: Selection, scope: Scope) -> Part:
         )
         wanted = [bytes(digest) for digest in named[: MAX_ITEMS + 1]]
         found = current_digests(wanted)
+    if selection.only_left:
+        left = left_to_commands(list(found.values()))
+        found = {digest: current for digest, current in found.items() if current in left}
+        wanted = list(found)
     sql = "SELECT fencewatch.export_ids_refusal(%s::bytea[], %s)"
     because = fetch_value(sql, [list(found.values()), len(wanted)], using=DASHBOARD)
     return Part(shard=shards.current_shard(), wanted=frozenset(wanted), found=found, because=because)

@@ -9,7 +9,7 @@ from fencewatch.workitems.jobs.classification.statuses import CANCELLED
 
 STATUS_KEYS = {"happened": "succeeded", "did_not_happen": "refused", "pending": "pending"}  # and their outcomes' kinds
 ABSENCE = 'If this lookup sees every call of your workers, write not_found = "did not happen"'
-ANY_ID = "Let the query return no row for an id that it does not know, and no error"
+ANY_ID = "Let the query return no row for an id that it does not know, and no error, as with column::text = :value"
 UNKNOWN_ID = (
     'If the target answers so for each id that it does not know, quote that reply: not_found_text = "ITS WORDS"'
 )

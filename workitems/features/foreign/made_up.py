@@ -6,7 +6,7 @@ import secrets
 import string
 from typing import Any
 
-_DATE = re.compile(r"\d{4}-\d\d-\d\d([T ]\d\d:.*)?")
+_DATE = re.compile(r"\d{4}-(0[1-9]|1[0-2])(-\d\d([T ]\d\d:.*)?)?")
 _TOKEN_END = re.compile(r"[0-9A-Za-z]{8}\Z")
 _NUMBER = re.compile(r"[0-9]+")
 _LONGEST_INTEGER = 10  # digits. A number that is no longer may be stored in 32 bits

@@ -50,14 +50,14 @@ class Result:
 def run(look_up: Tried, successes: Iterable[Control], *, like: Values | None = None) -> Result:
     """Try a lookup on `successes` until one reads as "happened", and then on a made-up job.
 
-    The made-up job is that success under another id. Pass as `like` a job that the lookup has just found, to copy that
-    one instead: the trial then also covers its account.
+    The made-up job is that success under another id. If several values name a job, each is made up in turn, because a
+    lookup may ignore just one of them. Pass as `like` a job that the lookup has just found, to copy that one instead:
+    the trial then also covers its account.
     """
     missed: list[Control] = []
     for success in successes:
         if success.found.answer.verdict == Verdict.HAPPENED:
-            made_up = ask_about_made_up(look_up, like or success.values)
-            return Result(_why_made_up_fails(made_up.found) or _why_not_unique(look_up), made_up)
+            return _try_made_up_jobs(look_up, like or success.values)
         if "error" in success.found.answer.evidence:
             return Result(failure_of(success.found, "a known success"))
         missed.append(success)
@@ -76,10 +76,20 @@ def failure_of(found: Finding, job: str) -> Objection:
     return {"error": f"{cause}, when asked about {job}"} | ({PAUSE: evidence[PAUSE]} if PAUSE in evidence else {})
 
 
-def ask_about_made_up(look_up: Tried, real: Values) -> Control:
-    """Ask about a job that never ran, and differs from a `real` one only in the values that name it."""
+def _try_made_up_jobs(look_up: Tried, real: Values) -> Result:
+    identity, sent = look_up.reader.ownership.identity, look_up.identifiers(real)
+    # A truth value or an empty one has no other of its form that is sure to be unused.
+    for names in [{name} for name in sorted(identity) if unlike(sent[name]) != sent[name]] or [identity]:
+        made_up = ask_about_made_up(look_up, real, names)
+        if objection := _why_made_up_fails(made_up.found):
+            return Result(objection, made_up)
+    return Result(_why_not_unique(look_up), made_up)
+
+
+def ask_about_made_up(look_up: Tried, real: Values, names: Iterable[str]) -> Control:
+    """Ask about a job that never ran, and differs from a `real` one only in the values with these names."""
     values, sent = dict(real), look_up.identifiers(real)
-    for name in look_up.reader.ownership.identity:
+    for name in names:
         values[name] = (real[name] or "").removesuffix(sent[name]) + unlike(sent[name])  # keeps `strip_prefix`
     return Control(values, look_up.find(values))
 

@@ -22,9 +22,10 @@ def try_out(job_type: str, look_up: LookUp, rows: Rows, *, say: Callable[[str], 
         say(f"A succeeded row: {_words(answer)}")
     result = trial.run(look_up, successes)
     # The reply about an unknown job also shows how the target pages, so it is asked for even if the trial has failed.
-    made_up = result.made_up or (trial.ask_about_made_up(look_up, successes[0].values) if successes else None)
+    identity = sorted(look_up.reader.ownership.identity)
+    made_up = result.made_up or (trial.ask_about_made_up(look_up, successes[0].values, identity) if successes else None)
     if made_up:
-        say(f"A made-up {' and '.join(sorted(look_up.reader.ownership.identity))}: {_words(made_up.found.answer)}")
+        say(f"A made-up {' and '.join(identity)}: {_words(made_up.found.answer)}")
     if objection := result.objection:
         line = f" {objection['advice']}." if "advice" in objection else ""
         say(f"The lookup is not believed: {objection.get('error') or objection['but']}.{line}")

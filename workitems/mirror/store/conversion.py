@@ -8,7 +8,7 @@ import hashlib
 from typing import Any
 
 from fencewatch.workitems.mirror.scanning.unreadable import Unreadable
-from fencewatch.workitems.mirror.table.profile import DEAD, PARKED, RUN_ELSEWHERE
+from fencewatch.workitems.mirror.table.profile import DEAD, PARKED
 from fencewatch.workitems.mirror.table.rows import Item, Row
 from fencewatch.workitems.mirror.table.sql_text import literal
 from fencewatch.workitems.mirror.table.table import STILL_CLOCKS, Table
@@ -149,7 +149,7 @@ def _facts(table: Table, row: Row) -> dict[str, Any]:
         facts["may_have_lost_attempt"] = row.may_have_lost_attempt
     if row.why_not or row.may_get_reason:  # with this key, the reasons are read again each minute
         facts["why_not"] = row.why_not
-    if row.rerun_command and row.why_not.get("requeue", "").lower().endswith(RUN_ELSEWHERE):
+    if row.needs_command:
         facts["rerun_command"] = row.rerun_command
     if profile.read.keys() >= {"payload", "payload_hash"}:
         facts["payload"] = row.payload

@@ -38,14 +38,17 @@ SELECT was.state = 'gone' AND r.payload_hash = was.payload_hash
        AND (r.facts IS NULL OR m.row_state = 'unmapped' OR r.state IN ('unknown', 'quarantined'))
 $$;
 
--- Until when a user has left an item to its queue's command (run_elsewhere), or null. Any later decision or change of
--- the row ends that, by raising the fence. So does the hour's end: a row that leaves later may have been pruned.
-CREATE OR REPLACE FUNCTION fencewatch.left_to_command_until(of_item bigint, of_fence bigint) RETURNS timestamptz
+-- The queue's own command to which a user has left an item (operations/run_elsewhere.sql), and until when; nulls if
+-- none. Any later decision or change of the row ends that, by raising the fence. So does the hour's end: a row that
+-- leaves later may have been pruned.
+CREATE OR REPLACE FUNCTION fencewatch.left_to_command(
+    of_item bigint, of_fence bigint, OUT command text, OUT until timestamptz)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN   -- PL/pgSQL keeps the plan over all parts of the history
-    RETURN (SELECT max(e.at) + interval '1 hour' FROM fencewatch.work_event e
-             WHERE e.item_id = of_item AND e.fence = of_fence AND e.verb = 'run_elsewhere'
-               AND e.at > clock_timestamp() - interval '1 hour');
+    SELECT max(e.detail ->> 'command'), max(e.at) + interval '1 hour' INTO command, until
+      FROM fencewatch.work_event e
+     WHERE e.item_id = of_item AND e.fence = of_fence AND e.detail ? 'command'
+       AND e.at > clock_timestamp() - interval '1 hour';
 END $$;
 
 -- The alarm that a reading raises about an item, or null. A claimed or queued row may vanish, because some queues
@@ -54,7 +57,8 @@ CREATE OR REPLACE FUNCTION fencewatch.alarm_of(
     r fencewatch.read_row, m fencewatch.mirrored_row, was fencewatch.work_item)
 RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-SELECT CASE WHEN m.facts ? 'rerun_command' AND fencewatch.left_to_command_until(was.item_id, was.fence) IS NOT NULL
+SELECT CASE WHEN was.state IN ('unknown', 'quarantined')
+                 AND (fencewatch.left_to_command(was.item_id, was.fence)).until IS NOT NULL
             THEN NULL   -- a user has said that the queue's command will rerun it
             WHEN r.state = 'gone'
             THEN CASE WHEN was.state IN ('unknown', 'quarantined') AND NOT was.closed THEN 'vanished' END

@@ -7,7 +7,7 @@ from typing import NamedTuple
 import psycopg
 
 from fencewatch.workitems.mirror.table.connection import Reads
-from fencewatch.workitems.mirror.table.profile import PARKED
+from fencewatch.workitems.mirror.table.profile import PARKED, RUN_ELSEWHERE
 from fencewatch.workitems.mirror.table.table import NO_TENANT, Table
 
 BY_INDEX = {"enable_seqscan": "off", "enable_bitmapscan": "off", "enable_sort": "off"}
@@ -55,6 +55,11 @@ class Row(NamedTuple):
     xid: int | None  # its xmin; a view has none
     place: int  # among the rows that were found by the same key, from 1
     is_shared: bool
+
+    @property
+    def needs_command(self) -> bool:
+        """True if only its library's own command can rerun this row."""
+        return bool(self.rerun_command) and self.why_not.get("requeue", "").lower().endswith(RUN_ELSEWHERE)
 
     @property
     def item_operation(self) -> str:

@@ -93,7 +93,7 @@ def foreseen(row: Row, verb: str, inputs: Mapping[str, Any]) -> list[dict[str, A
     ended = [State.FAILED_TERMINAL] if before == State.UNKNOWN else [State.FAILED_TERMINAL, State.UNKNOWN]
     ends: dict[str, list[tuple[State, str | None]]] = {
         "redrive": [(State.QUEUED, None)],
-        "approve": [(State.QUEUED, None)],
+        "approve": [(State.QUARANTINED if row.needs_command else State.QUEUED, None)],
         "revoke": [(State.QUEUED, None), (State.UNKNOWN, "revoked")],
         "abandon": [(state, "abandoned") for state in ended],
         "reject": [(state, "rejected") for state in ended],

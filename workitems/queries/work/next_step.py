@@ -130,6 +130,16 @@ def next_steps(rows: Sequence[Row]) -> Mapping[bytes, Step]:
     return steps | _exits(rows, steps) if can.act and not can.run_jobs else steps
 
 
+def left_to_commands(digests: Sequence[bytes]) -> dict[bytes, Step]:
+    """Return the step of each of these items that a user has left to its queue's own command."""
+    found = fetch_all("SELECT * FROM fencewatch.left_to_commands(%b::bytea[])", [list(digests)], using=DASHBOARD)
+    return {bytes(digest): _command_step(command, until) for digest, command, until in found}
+
+
+def _command_step(command: str, until: datetime.datetime | None) -> Step:
+    return Step(code="command", owner="On-call", until=until, command=command)
+
+
 def _exits(rows: Sequence[Row], steps: Mapping[bytes, Step]) -> dict[bytes, Step]:
     """Return a better step for the items whose settle time would begin only at the end of a worker's lease."""
     idle = {row.digest: row for row in rows if row.digest in steps and steps[row.digest].code in _BEFORE_SETTLING}
@@ -166,7 +176,7 @@ def _wanted(row: Row, matters: _Matters, check: CheckRun | None, can: Abilities)
     if matters.has_request:
         return Step(code="second_approver", owner="A second approver")
     if matters.command:
-        return Step(code="command", owner="On-call", until=matters.command_until, command=matters.command)
+        return _command_step(matters.command, matters.command_until)
     if row.closed or row.state in (State.SUCCEEDED, MirrorState.GONE) or row.stored.archived_at:
         return None
     wanted = _by_state(row, matters, check, can)

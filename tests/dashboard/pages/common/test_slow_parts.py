@@ -43,10 +43,15 @@ def beside_lock(superuser: Any, table: str, client: Client, address: str, **head
         ("waiting_count", "/work/", "Items, not counted in time", "2 shown"),
         ("waiting_count", "/inbox/", "does not show invalid payloads .", "Decisions for"),
         ("work_item", "/workers/", "does not show the claims of each worker .", "Workers"),
-        ("batch", "/", "scheduled reconciles; batches; batches that do not move .", "Requests ? to decide"),
+        ("batch", "/", "batches; batches that do not move; the next steps .", "Requests ? to decide"),
         ("twin", "/work/{}/", "does not show answers, requests and references; what you may do .", "Timeline"),
         ("twin", "/inbox/", "does not show suspected duplicates .", "1 test.job"),
-        ("work_event", "/work/{}/", "does not show the history; what you may do .", "Nobody knows whether"),
+        (
+            "work_event",
+            "/work/{}/",
+            "the history; answers, requests and references; what you may do .",
+            "Nobody knows whether",
+        ),
     ],
 )
 def test_a_page_names_what_it_leaves_out_and_never_calls_that_calm(
@@ -89,10 +94,11 @@ def test_an_old_snapshot_is_named_even_if_it_makes_the_work_table_too_slow(
 
 
 def test_an_unchanged_poll_is_answered_without_the_count_of_requests(ada: Client, superuser: Any) -> None:
+    path = "/work/?state=succeeded"  # the next step of an open item reads the batches too
     for _ in range(2):  # the ETag changes once a minute
-        poll = {"HX-Request": "true", "If-None-Match": ada.get("/work/")["ETag"]}
-        answer = beside_lock(superuser, "batch", ada, "/work/", **poll)
+        poll = {"HX-Request": "true", "If-None-Match": ada.get(path)["ETag"]}
+        answer = beside_lock(superuser, "batch", ada, path, **poll)
         if answer.status_code == 304:
             break
     assert (answer.status_code, answer["Fencewatch-To-Decide"]) == (304, "?")
-    assert ada.get("/work/", headers=poll)["Fencewatch-To-Decide"] == "0"
+    assert ada.get(path, headers=poll)["Fencewatch-To-Decide"] == "0"
