@@ -404,6 +404,6 @@ def test_a_fault_of_the_database_server_is_told_without_a_stack(monkeypatch: pyt
 def test_an_item_has_its_payloads_hash_only_for_a_user_who_may_reveal_it(ada: Any, tenants: tuple[str, str]) -> None:
     add_job_type()
     digest = make_item(State.UNKNOWN, tenants[0]).op_digest.hex()
-    assert run("show", digest)[1]["payload_hash"] is None
+    assert run("show", digest)[1]["payload_hash"] == ""
     add_membership(user_id=ada.pk, tenant_id=tenants[0], role="approver")
     assert run("show", digest)[1]["payload_hash"] == HASH.hex()

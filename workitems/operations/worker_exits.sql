@@ -21,7 +21,7 @@ $$;
 CREATE OR REPLACE FUNCTION fencewatch.may_have_lost_attempt(w fencewatch.work_item) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM fencewatch.mirrored_row m, fencewatch.attachment a
-                    WHERE m.item_id = w.item_id AND m.row_state = 'dead'
+                    WHERE m.item_id = w.item_id AND m.row_state IN ('dead', 'quarantined')
                       AND coalesce((m.facts -> 'may_have_lost_attempt')::boolean,
                                    w.attempts > 1 AND NOT a.names ? 'library'))
 $$;

@@ -141,6 +141,8 @@ def _barring(item: Item) -> set[str]:
 
 def _has_frozen_worker(item: Item, forms: Sequence[ActionForm]) -> bool:
     """Return whether a worker of another program may only be frozen. No history tells whether such a worker has ended."""
+    if item.state is State.QUARANTINED:
+        return item.may_have_lost_attempt and not item.facts.is_safe_to_repeat
     is_warned = any(form.caution for form in forms if form.verb.code != "approve")
     return item.state is State.UNKNOWN and is_warned and item.cautions.may_have_live_worker
 

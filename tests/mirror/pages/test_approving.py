@@ -134,3 +134,11 @@ def test_a_batch_that_was_asked_for_without_the_verdict_approves_nothing(queue, 
     attached.run_batches(3)
     assert batches.results(attached.ours, batch) == [("refused", "verdict_needed")]
     assert attached.items() == {job: "quarantined"}
+
+
+def test_the_approver_is_warned_if_an_earlier_attempt_may_still_run(queue, attach) -> None:
+    lost, plain = (discarded(queue, "no amount") for _ in range(2))
+    keys = f'read.invalid_payload = "true"\nread.may_have_lost_attempt = "id = {lost}"'
+    attached = attach(profile=queue.profile + keys)
+    warning = "An earlier worker may still be alive."
+    assert [warning in attached.text(attached.page(job)) for job in (lost, plain)] == [True, False]

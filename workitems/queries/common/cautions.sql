@@ -63,7 +63,9 @@ BEGIN
     IF of_verb = 'run_elsewhere' THEN
         of_verb := 'redrive';
     END IF;
-    IF 'live_worker' <> ALL (notes) AND of_verb IN ('revoke', 'reconcile', 'verdict', 'redrive', 'abandon') THEN
+    IF 'live_worker' <> ALL (notes)
+       AND (of_verb IN ('revoke', 'reconcile', 'verdict', 'redrive', 'abandon')
+            OR of_verb = 'approve' AND fencewatch.may_have_lost_attempt(w)) THEN
         notes := notes || ARRAY(SELECT 'live_worker' WHERE fencewatch.may_have_live_worker(w));
     END IF;
     IF 'payload_changed' <> ALL (notes) AND of_verb = 'approve' THEN
