@@ -85,6 +85,7 @@ class Office:
 @pytest.fixture
 def office(team: Team, attach) -> Office:
     (attached := MAILS.attached(team, attach, MORE)).let_settle()
+    attached.rule_out("6", "7")
     return Office(attached)
 
 

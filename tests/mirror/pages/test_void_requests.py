@@ -41,7 +41,6 @@ class Requests:
                 tenant_digest(tenant) or b"", None, key=settings.CONTEXT_KEY
             ).erasure_id
             assert erasures.start(self.erasure, reason="contract ended").outcome == "applied"
-        attached.ours.execute("CREATE OR REPLACE FUNCTION fencewatch.timeline() RETURNS bigint LANGUAGE sql RETURN 2")
         self.failover = failovers.propose(self.ada).failover_id
         self.job_form = attached.agreement()
         self.rule_form = _form(attached.ben.get("/job-types/?type=receipt").text, "/rule/")
@@ -69,6 +68,9 @@ class Requests:
 @pytest.fixture
 def attached(team: Team, attach) -> Attached:
     (made := MAILS.attached(team, attach, MORE)).let_settle()
+    # A failover to ask about. It comes first, because it would void the verdicts.
+    made.ours.execute("CREATE OR REPLACE FUNCTION fencewatch.timeline() RETURNS bigint LANGUAGE sql RETURN 2")
+    made.rule_out("6", "7")
     return made
 
 

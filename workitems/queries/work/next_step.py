@@ -240,14 +240,16 @@ def _wait_for_workers(row: Row) -> str:
 
 def _first_allowed(row: Row, verbs: Sequence[str], refusals: Sequence[str], matters: _Matters) -> Step:
     """Return the step for `verbs`, given the code that bars each of them up to the first that is allowed."""
-    barred = tuple(zip(verbs, refusals, strict=False))
-    for place, because in enumerate(refusals):
+    barred: tuple[tuple[str, str], ...] = ()
+    for verb, because in zip(verbs, refusals, strict=False):
+        refused = ((verb, because),) if because != "no_rerun_command" else ()  # that action is for few rows
         if because == "looked_before_settled" and _is_settling(row, matters):
             because = "not_settled"  # another lookup would be as early
         if because == "verdict_needed":  # of a quarantined item, whose verdict's form goes on to the approval
-            return Step(code="verdict", owner=row.next_owner, barred=barred[:place])
+            return Step(code="verdict", owner=row.next_owner, barred=barred)
         if because in _WAIT_FOR:
-            return _wait(row, _WAIT_FOR[because], matters, barred=barred[:place])
+            return _wait(row, _WAIT_FOR[because], matters, barred=barred)
+        barred += refused
     if len(refusals) == len(verbs):
         return _wait(row, "elsewhere", matters, barred=barred)
     return Step(code=verbs[len(refusals)], owner="On-call" if matters.has_alarm else row.next_owner, barred=barred)
