@@ -144,7 +144,8 @@ def verdict_options(follow_ups: Mapping[str, bool], mirror: Status | None, state
         for verb, words in _AFTER_VERDICT.items()
         if verb in follow_ups
     ]
-    return [*both, did_not_happen, happened, *[cannot_tell] * (state != State.QUARANTINED)]
+    options = [*both, did_not_happen, happened]
+    return options if state == State.QUARANTINED else [*options, cannot_tell]
 
 
 @register.filter
