@@ -83,8 +83,9 @@ class World:
 
     def _on_batches(self, turn: int) -> Iterator[Good]:
         before = {"start": [], "agree_to": ["start"], "pause": ["start"], "resume": ["start", "pause"], "cancel": []}
+        before["decline"] = ["start"]
         for word, steps in before.items():
-            maker, job_type = (self.other, FOR_TWO) if word == "agree_to" else (self.api, JOB_TYPE)
+            maker, job_type = (self.other, FOR_TWO) if word in ("agree_to", "decline") else (self.api, JOB_TYPE)
             maker = self.other if word == "cancel" else maker
             digest = ready_for("abandon", self.user, self.tenant, f"batch-{word}-{turn}", job_type=job_type)
             item = {"digest": digest, "state": "unknown", "fence": self.api.seen(digest)["fence"]}
@@ -94,7 +95,7 @@ class World:
                 assert (
                     maker.post(f"batches/{batch['batch']}/{step}", seen if step == "start" else {}).status_code == 200
                 )
-            body = seen if word in ("start", "agree_to") else {}
+            body = seen if word in ("start", "agree_to", "decline") else {}
             yield f"{word}_batch", maker if word == "cancel" else self.api, path, body
             if word != "cancel":
                 yield from ((name, self.api, path, None) for name in ("get_batch", "list_batch_items"))
@@ -157,5 +158,6 @@ def test_no_request_breaks_the_server_or_its_schema(
     assert {name for name, status, _ in answers if status == 200} == set(ENDPOINTS) - {
         "confirm_exit_item",
         "run_elsewhere_item",
+        "request_run_elsewhere",
     }  # for mirrors
     assert {code for _, status, code in answers if status >= 500} <= {"too_slow", "busy"}  # on a busy machine

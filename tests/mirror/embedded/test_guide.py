@@ -110,7 +110,7 @@ def test_the_guide_leads_to_one_effect_for_each_operation(
     team: Team, new_page: Callable[..., Page], tmp_path_factory
 ) -> None:
     worker = team.node()
-    team.refund()
+    team.let_pass(team.refund(), "1 day")  # the lookup must find a success from before the jobs
     paid, unpaid = long_unknown(team, "paid"), long_unknown(team, "calling")
     frozen_paid, late = team.freeze("paid")
     team.let_pass(parked(team, frozen_paid), "1 hour")
