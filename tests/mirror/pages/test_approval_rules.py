@@ -66,7 +66,7 @@ def test_a_new_installation_asks_once_and_one_person_then_needs_only_a_verdict(t
     assert attached.send(_form(attached.boss.get("/").text, "/rule/"), rule="one").url == "/"
     assert "first-rule" not in attached.ada.get("/").text
     assert attached.form("6", "redrive") is None
-    attached.act("6", "verdict", verdict="did_not_happen+redrive")
+    attached.act("6", "verdict", verdict="did_not_happen+redrive", worker_exited="yes")
     attached.act("7", "verdict", verdict="did_not_happen+approve")
     assert (queued(team), attached.ours.execute("SELECT FROM second_person_request").rowcount) == ([6, 7], 0)
 
@@ -192,7 +192,7 @@ def test_tightening_stops_the_forms_and_batches_that_rested_on_the_looser_rule(t
 
 def test_loosening_ends_a_request_that_waited_for_nobody(team: Team, attached) -> None:
     assert attached.boss
-    attached.send(attached.form("4", "verdict"), verdict="did_not_happen+redrive")
+    attached.send(attached.form("4", "verdict"), verdict="did_not_happen+redrive", worker_exited="yes")
     assert "Choose how many people decide about receipt" in attached.text("/requests/")
     attached.loosen("receipt", "one")
     attached.act("4", "redrive")
