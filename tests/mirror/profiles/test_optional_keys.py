@@ -53,6 +53,7 @@ OPTIONAL = {
     "read.outcome_code": "code",
     "read.error": "last_error",
     "read.may_have_lost_attempt": "attempts > 2",
+    "read.rerun_command": "'bin/retry <id>'",
     "read.invalid_payload": "code = 'invalid'",
     "write.park": "status = 'failed', fence = fence + 1, worker = NULL, locked_until = NULL, changed_at = now()",
     "write.requeue": "status = 'queued', max_attempts = attempts + 1, changed_at = now()",
