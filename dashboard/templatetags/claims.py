@@ -99,7 +99,7 @@ def time_bar(entry: Entry, entries: Timeline) -> SafeString:
         '<svg class="time-bar" viewBox="0 0 1000 10" preserveAspectRatio="none" aria-hidden="true">'
         '<rect class="track" y="4" width="1000" height="2"/><rect class="held" x="{}" y="1.5" width="{}" height="7"/>{}</svg>',
         f"{left:.1f}",
-        f"{position(entry.until) - left + _LEAST_WIDTH:.1f}",
+        f"{max(position(entry.until) - left, 0) + _LEAST_WIDTH:.1f}",
         notch,
     )
 

@@ -81,10 +81,11 @@ BEGIN
             WHEN %1$s EXECUTE FUNCTION fencewatch.record_changed();
         CREATE CONSTRAINT TRIGGER require_sent AFTER UPDATE OF fence ON fencewatch.work_item INITIALLY DEFERRED
             FOR EACH ROW WHEN (NEW.fence <> OLD.fence AND %1$s) EXECUTE FUNCTION fencewatch.require_sent()', not_sync);
-    CREATE TRIGGER note_job_types AFTER INSERT ON fencewatch.work_item REFERENCING NEW TABLE AS added
-        FOR EACH STATEMENT EXECUTE FUNCTION fencewatch.note_written_job_types();
-    CREATE TRIGGER note_new_job_type AFTER UPDATE OF job_type ON fencewatch.work_item FOR EACH ROW
-        WHEN (NEW.job_type <> OLD.job_type) EXECUTE FUNCTION fencewatch.note_written_job_types();
+    EXECUTE '
+        CREATE TRIGGER note_job_types AFTER INSERT ON fencewatch.work_item REFERENCING NEW TABLE AS added
+            FOR EACH STATEMENT EXECUTE FUNCTION fencewatch.note_written_job_types();
+        CREATE TRIGGER note_new_job_type AFTER UPDATE OF job_type ON fencewatch.work_item FOR EACH ROW
+            WHEN (NEW.job_type <> OLD.job_type) EXECUTE FUNCTION fencewatch.note_written_job_types()';
     ALTER TABLE fencewatch.work_item
         ENABLE ALWAYS TRIGGER guard_verb, ENABLE ALWAYS TRIGGER guard_write, ENABLE ALWAYS TRIGGER record_changed,
         ENABLE ALWAYS TRIGGER require_sent, ENABLE ALWAYS TRIGGER guard_delete, ENABLE ALWAYS TRIGGER bury_row,

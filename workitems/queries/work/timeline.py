@@ -110,4 +110,4 @@ def _is_of_run(event: Event, run: Run) -> bool:
         return False
     if isinstance(event.detail, dict) and "run" in event.detail:
         return bool(event.detail["run"] == run.run_id)
-    return event.fence == run.fence and event.state_before == State.UNKNOWN and not run.purpose
+    return event.fence == run.fence and event.state_before in (State.UNKNOWN, State.QUARANTINED) and not run.purpose
