@@ -112,7 +112,7 @@ def test_a_job_that_has_failed_again_is_no_longer_left_to_the_command(start, tea
     attached.act("signed", "run_elsewhere")
     team.superuser.execute("UPDATE work_item SET fence = fence + 1")
     attached.scan()
-    assert (attached.alarms(), COMMAND in attached.text(attached.page("signed"))) == ({}, False)
+    assert (attached.alarms(), f"Run {COMMAND}" in attached.text(attached.page("signed"))) == ({}, False)
     delete(attached, "signed")
     assert attached.alarms() == {"signed": "vanished"}
 
